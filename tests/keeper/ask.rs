@@ -43,20 +43,20 @@ pub fn serve(ip: IpAddr) {
 }
 
 /// Sends the probe with the given number, and returns whether it was answered.
-pub type Ask = Box<dyn FnMut(u64) -> bool + Send>;
+pub type Probe = Box<dyn FnMut(u64) -> bool + Send>;
 
 /// Probes by UDP echo.
-pub fn by_udp(ip: IpAddr) -> Ask {
+pub fn by_udp(ip: IpAddr) -> Probe {
     by_udp_within(WAIT, any_for(ip), ip)
 }
 
 /// Like [`by_udp`], but waits so long that only a dropped datagram fails.
-pub fn by_udp_patiently(ip: IpAddr) -> Ask {
+pub fn by_udp_patiently(ip: IpAddr) -> Probe {
     by_udp_within(PATIENCE, any_for(ip), ip)
 }
 
 /// Like [`by_udp_patiently`], with a given source address.
-pub fn by_udp_from(from: IpAddr, ip: IpAddr) -> Ask {
+pub fn by_udp_from(from: IpAddr, ip: IpAddr) -> Probe {
     by_udp_within(PATIENCE, from, ip)
 }
 
@@ -64,7 +64,7 @@ fn any_for(ip: IpAddr) -> IpAddr {
     if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
-fn by_udp_within(patience: Duration, from: IpAddr, ip: IpAddr) -> Ask {
+fn by_udp_within(patience: Duration, from: IpAddr, ip: IpAddr) -> Probe {
     let socket = UdpSocket::bind((from, 0)).expect("a socket");
     let to = SocketAddr::new(ip, PORT);
     socket.set_read_timeout(Some(patience)).expect("a timeout");
@@ -84,7 +84,7 @@ fn by_udp_within(patience: Duration, from: IpAddr, ip: IpAddr) -> Ask {
 }
 
 /// Probes by echo over an established TCP connection.
-pub fn by_established_tcp(ip: IpAddr) -> Ask {
+pub fn by_established_tcp(ip: IpAddr) -> Probe {
     let mut stream = TcpStream::connect((ip, PORT)).expect("a connection");
     stream.set_nodelay(true).expect("no delay");
     stream.set_read_timeout(Some(WAIT)).expect("a timeout");
@@ -111,17 +111,17 @@ pub fn by_established_tcp(ip: IpAddr) -> Ask {
 }
 
 /// Probes by opening a TCP connection.
-pub fn by_new_tcp(ip: IpAddr) -> Ask {
+pub fn by_new_tcp(ip: IpAddr) -> Probe {
     Box::new(move |_| TcpStream::connect_timeout(&SocketAddr::new(ip, PORT), WAIT).is_ok())
 }
 
 /// Probes by ARP or neighbour discovery.
-pub fn by_neighbour(ip: IpAddr) -> Ask {
+pub fn by_neighbour(ip: IpAddr) -> Probe {
     by_neighbour_on(DEVICE, ip)
 }
 
 /// Like [`by_neighbour`], on a given interface.
-pub fn by_neighbour_on(device: &str, ip: IpAddr) -> Ask {
+pub fn by_neighbour_on(device: &str, ip: IpAddr) -> Probe {
     let link = Route::open().expect("a route socket").link(device).expect("links").expect("the interface");
     let tap = Tap::open(link.index, ip, Hears::BeforeTheGuard).expect("a tap");
     Box::new(move |_| {
@@ -134,50 +134,50 @@ pub fn by_neighbour_on(device: &str, ip: IpAddr) -> Ask {
 }
 
 /// The send time and result of every probe.
-pub struct Asked {
+pub struct ProbeLog {
     pub way: &'static str,
-    pub questions: Vec<(HolderTime, bool)>,
+    pub probes: Vec<(HolderTime, bool)>,
 }
 
-impl Asked {
+impl ProbeLog {
     pub fn answered(&self, from: HolderTime, to: HolderTime) -> usize {
-        self.questions.iter().filter(|(sent, yes)| *yes && (from..to).contains(sent)).count()
+        self.probes.iter().filter(|(sent, yes)| *yes && (from..to).contains(sent)).count()
     }
 
     pub fn sent(&self, from: HolderTime, to: HolderTime) -> usize {
-        self.questions.iter().filter(|(sent, _)| (from..to).contains(sent)).count()
+        self.probes.iter().filter(|(sent, _)| (from..to).contains(sent)).count()
     }
 
     pub fn last_answered(&self) -> Option<HolderTime> {
-        self.questions.iter().rev().find(|(_, yes)| *yes).map(|(sent, _)| *sent)
+        self.probes.iter().rev().find(|(_, yes)| *yes).map(|(sent, _)| *sent)
     }
 }
 
 /// A thread that probes continuously, in the network namespace of the thread that starts it.
-pub struct Asker {
+pub struct Prober {
     stop: mpsc::Sender<()>,
-    thread: thread::JoinHandle<Asked>,
+    thread: thread::JoinHandle<ProbeLog>,
 }
 
-impl Asker {
-    pub fn start(way: &'static str, mut ask: Ask) -> Self {
+impl Prober {
+    pub fn start(way: &'static str, mut ask: Probe) -> Self {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
-            let mut questions = Vec::new();
+            let mut probes = Vec::new();
             for n in 0.. {
                 let sent = now();
-                questions.push((sent, ask(n)));
+                probes.push((sent, ask(n)));
                 // Pause between probes, unless `finish` is called.
                 if stopped.recv_timeout(Duration::from_millis(2)) != Err(mpsc::RecvTimeoutError::Timeout) {
                     break;
                 }
             }
-            Asked { way, questions }
+            ProbeLog { way, probes }
         });
         Self { stop, thread }
     }
 
-    pub fn finish(self) -> Asked {
+    pub fn finish(self) -> ProbeLog {
         drop(self.stop);
         self.thread.join().expect("the asker did not panic")
     }

@@ -30,7 +30,7 @@ pub const EXE: &str = env!("CARGO_BIN_EXE_pkgctl");
 /// Timeout for any step, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// How often the voter thread checks its stop flag.
-const VOTER_LOOKS: Duration = Duration::from_millis(20);
+const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub const TTL: Millis = Millis(1500);
 pub const CLUSTER: ClusterId = ClusterId(0x7e57);
 
@@ -100,7 +100,7 @@ pub struct Agent {
     stream: UnixStream,
     frames: Frames,
     /// Frames received but not yet consumed.
-    heard: Vec<FromKeeper>,
+    received: Vec<FromKeeper>,
     pub welcome: Welcome,
     next_id: u64,
 }
@@ -109,7 +109,7 @@ impl Agent {
     pub fn attach(keeper: &mut Keeper) -> Self {
         let stream = keeper.connect();
         let mut agent = Self::over(stream);
-        agent.say(&ToKeeper::Hello { version: VERSION, program: "test".into() });
+        agent.send(&ToKeeper::Hello { version: VERSION, program: "test".into() });
         match agent.next() {
             FromKeeper::Welcome(welcome) => agent.welcome = welcome,
             other => panic!("no welcome but {other:?}"),
@@ -129,10 +129,10 @@ impl Agent {
             running: Vec::new(),
             clean: false,
         };
-        Self { stream, frames: Frames::new(FRAME_MAX_BYTES), heard: Vec::new(), welcome, next_id: 0 }
+        Self { stream, frames: Frames::new(FRAME_MAX_BYTES), received: Vec::new(), welcome, next_id: 0 }
     }
 
-    pub fn say(&mut self, frame: &ToKeeper) {
+    pub fn send(&mut self, frame: &ToKeeper) {
         self.stream.write_all(&frame::encode(frame, FRAME_MAX_BYTES).unwrap()).expect("the keeper reads");
     }
 
@@ -149,9 +149,10 @@ impl Agent {
     }
 
     /// Waits for a frame that `wanted` accepts, and keeps the others for later calls.
-    pub fn hear<T>(&mut self, wanted: impl Fn(&FromKeeper) -> Option<T>) -> T {
-        if let Some((at, found)) = self.heard.iter().enumerate().find_map(|(n, f)| wanted(f).map(|found| (n, found))) {
-            self.heard.remove(at);
+    pub fn wait_for<T>(&mut self, wanted: impl Fn(&FromKeeper) -> Option<T>) -> T {
+        if let Some((at, found)) = self.received.iter().enumerate().find_map(|(n, f)| wanted(f).map(|found| (n, found)))
+        {
+            self.received.remove(at);
             return found;
         }
         let begun = boot_now();
@@ -160,19 +161,19 @@ impl Agent {
             if let Some(found) = wanted(&frame) {
                 return found;
             }
-            self.heard.push(frame);
-            assert!(boot_now() - begun < PATIENCE, "not heard in time; heard {:#?}", self.heard);
+            self.received.push(frame);
+            assert!(boot_now() - begun < PATIENCE, "not heard in time; heard {:#?}", self.received);
         }
     }
 
     /// Frames received but not yet consumed.
-    pub fn heard(&self) -> &[FromKeeper] {
-        &self.heard
+    pub fn received(&self) -> &[FromKeeper] {
+        &self.received
     }
 
     /// Discards the unconsumed frames.
     pub fn forget(&mut self) {
-        self.heard.clear();
+        self.received.clear();
     }
 
     /// Ends the connection, and waits until the keeper has seen it.
@@ -184,12 +185,12 @@ impl Agent {
 
     pub fn op(&mut self, op: Op) -> u64 {
         self.next_id += 1;
-        self.say(&ToKeeper::Do { id: self.next_id, op });
+        self.send(&ToKeeper::Do { id: self.next_id, op });
         self.next_id
     }
 
     pub fn outcome(&mut self, wanted: u64) -> OperationOutcome {
-        self.hear(|frame| match frame {
+        self.wait_for(|frame| match frame {
             FromKeeper::Done { id, outcome } if *id == wanted => Some(outcome.clone()),
             _ => None,
         })
@@ -214,7 +215,7 @@ impl Agent {
 
     /// Waits for the lease of a session to begin.
     pub fn leased(&mut self, session: SessionId) {
-        self.hear(|frame| match frame {
+        self.wait_for(|frame| match frame {
             FromKeeper::Lease(view) => (view.session == Some(session) && view.left > Millis(0)).then_some(()),
             _ => None,
         });
@@ -222,7 +223,7 @@ impl Agent {
 
     /// Waits for a session to be over.
     pub fn over_session(&mut self, session: SessionId) {
-        self.hear(|frame| match frame {
+        self.wait_for(|frame| match frame {
             FromKeeper::Lease(view) => (view.session == Some(session) && view.over).then_some(()),
             _ => None,
         });
@@ -293,39 +294,39 @@ pub struct Voter {
     stop: Arc<AtomicBool>,
     /// When the last renewal that it acked was received, in nanoseconds of CLOCK_BOOTTIME.
     last_acked: Arc<AtomicU64>,
-    heard: Arc<Mutex<Vec<Message>>>,
+    received: Arc<Mutex<Vec<Message>>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Voter {
     pub fn start(log: &Log) -> Self {
         let socket = UdpSocket::bind(log.addresses[&NodeId(2)]).unwrap();
-        socket.set_read_timeout(Some(VOTER_LOOKS)).unwrap();
+        socket.set_read_timeout(Some(VOTER_POLL_INTERVAL)).unwrap();
         let acks = Arc::new(AtomicBool::new(true));
         let (stop, last_acked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let own = (Arc::clone(&acks), Arc::clone(&stop), Arc::clone(&last_acked), Arc::clone(&heard));
+        let received = Arc::new(Mutex::new(Vec::new()));
+        let own = (Arc::clone(&acks), Arc::clone(&stop), Arc::clone(&last_acked), Arc::clone(&received));
         let thread = std::thread::spawn(move || {
-            let (acks, stop, last_acked, heard) = own;
+            let (acks, stop, last_acked, received) = own;
             let mut buffer = [0; 2048];
             while !stop.load(Ordering::SeqCst) {
                 let Ok((bytes, from)) = socket.recv_from(&mut buffer) else { continue };
-                let received = boot_now();
+                let received_at = boot_now();
                 let Ok((NodeId(1), message)) = datagram::open(&keys(), CLUSTER, NodeId(2), &buffer[..bytes]) else {
                     continue;
                 };
-                heard.lock().unwrap().push(message.clone());
+                received.lock().unwrap().push(message.clone());
                 if !acks.load(Ordering::SeqCst) {
                     continue;
                 }
                 if let Some(ack) = ack(&message) {
-                    last_acked.store(received.0, Ordering::SeqCst);
+                    last_acked.store(received_at.0, Ordering::SeqCst);
                     let sealed = datagram::seal(&keys(), CLUSTER, NodeId(2), NodeId(1), &ack);
                     socket.send_to(&sealed, from).unwrap();
                 }
             }
         });
-        Self { acks, stop, last_acked, heard, thread: Some(thread) }
+        Self { acks, stop, last_acked, received, thread: Some(thread) }
     }
 
     pub fn stop_acking(&self) {
@@ -342,8 +343,8 @@ impl Voter {
     }
 
     /// Takes the messages received so far.
-    pub fn heard(&self) -> Vec<Message> {
-        std::mem::take(&mut self.heard.lock().unwrap())
+    pub fn received(&self) -> Vec<Message> {
+        std::mem::take(&mut self.received.lock().unwrap())
     }
 }
 
@@ -435,12 +436,12 @@ impl Bench {
 /// Tells a keeper that it is node 1 of three, and registers its session.
 pub fn introduce(agent: &mut Agent, log: &mut Log) -> SessionId {
     let nonce = agent.welcome.nonce;
-    agent.say(&ToKeeper::Configure(log.configuration(1)));
+    agent.send(&ToKeeper::Configure(log.configuration(1)));
     let set = log.lease_set();
-    agent.say(&set);
+    agent.send(&set);
     let up = log.voter_up(1, nonce);
-    agent.say(&up);
+    agent.send(&up);
     let (session, registered) = log.register(1, nonce);
-    agent.say(&registered);
+    agent.send(&registered);
     session
 }

@@ -33,7 +33,7 @@ fn last_beat(bench: &Bench) -> BootTime {
 }
 
 #[test]
-fn with_everything_frozen_a_program_is_dead_before_any_voters_promise_ends_and_the_thawed_keeper_finds_its_place() {
+fn a_frozen_keepers_program_dies_before_the_promise_expires_and_the_keeper_recovers() {
     scene(|_| {
         let mut b = Bench::leased();
         let place = b.place("program", 100);
@@ -57,10 +57,10 @@ fn with_everything_frozen_a_program_is_dead_before_any_voters_promise_ends_and_t
         thaw(b.keeper.pid());
         let lapsed =
             |frame: &FromKeeper| matches!(frame, FromKeeper::Lapsed { place: p, .. } if *p == place).then_some(());
-        b.agent.hear(lapsed);
+        b.agent.wait_for(lapsed);
         let session = b.session;
         b.agent.over_session(session);
-        b.voter.heard();
+        b.voter.received();
         b.voter.ack_again();
         assert!(matches!(
             b.agent.ask(Op::StartProgram { place, program: b.script("true") }),
@@ -69,9 +69,9 @@ fn with_everything_frozen_a_program_is_dead_before_any_voters_promise_ends_and_t
 
         // A new session, superseding the old one: everything works again.
         let (next, registered) = b.log.register(1, b.agent.welcome.nonce);
-        b.agent.say(&registered);
+        b.agent.send(&registered);
         b.agent.leased(next);
-        let renewed = b.voter.heard();
+        let renewed = b.voter.received();
         let of_old = |m: &&Message| matches!(m, Message::Renew { session: s, .. } if *s == session);
         assert_eq!(renewed.iter().filter(of_old).count(), 0, "rule 8a: {renewed:?}");
         b.session = next;
@@ -81,7 +81,7 @@ fn with_everything_frozen_a_program_is_dead_before_any_voters_promise_ends_and_t
 }
 
 #[test]
-fn without_a_majority_the_lease_ends_and_with_it_the_program_although_nothing_is_frozen() {
+fn losing_the_majority_kills_the_program() {
     scene(|_| {
         let mut b = Bench::leased();
         let place = b.place("program", 100);
@@ -93,8 +93,8 @@ fn without_a_majority_the_lease_ends_and_with_it_the_program_although_nothing_is
         assert!(last_beat(&b) < b.voter.promise_ends());
         let session = b.session;
         b.agent.over_session(session);
-        let heard = b.voter.heard();
-        assert!(heard.iter().any(|m| matches!(m, Message::Query { .. })), "rule 8a");
+        let received = b.voter.received();
+        assert!(received.iter().any(|m| matches!(m, Message::Query { .. })), "rule 8a");
     });
 }
 
@@ -108,17 +108,17 @@ fn a_keeper_whose_socket_is_removed_keeps_its_agent_and_is_found_by_the_next() {
             FromKeeper::Note { text, .. } if text.contains("recreated") => Some(text.clone()),
             _ => None,
         };
-        let text = b.agent.hear(noted);
+        let text = b.agent.wait_for(noted);
         assert!(text.contains("which had been removed"), "{text}");
         assert!(path.exists());
 
         // The keeper does not replace another process's socket.
         std::fs::remove_file(&path).unwrap();
         let other = UnixListener::bind(&path).unwrap();
-        let text = b.agent.hear(noted);
+        let text = b.agent.wait_for(noted);
         assert!(text.contains("another process is listening on the socket"), "{text}");
         drop(other);
-        let text = b.agent.hear(noted);
+        let text = b.agent.wait_for(noted);
         assert!(text.contains("which had been removed"), "{text}");
         assert!(matches!(b.agent.ask(Op::Announce), OperationOutcome::Ok), "the agent stays attached");
         let next = Agent::attach(&mut b.keeper);
@@ -164,7 +164,7 @@ fn an_exit_without_an_agent_is_handed_over_to_the_next_one() {
 }
 
 #[test]
-fn a_programs_end_takes_its_leftovers_along_and_is_told_only_then() {
+fn an_exit_is_reported_after_leftover_processes_are_killed() {
     scene(|_| {
         let mut b = Bench::leased();
         let place = b.place("program", 100);
@@ -178,7 +178,7 @@ fn a_programs_end_takes_its_leftovers_along_and_is_told_only_then() {
         let all: Vec<_> = family(leash).into_iter().filter_map(try_open).collect();
         assert!(all.len() >= 4, "leash, init, shell, leftover");
         std::fs::write(b.dir.join("go"), "").unwrap();
-        let exit = b.agent.hear(|frame| match frame {
+        let exit = b.agent.wait_for(|frame| match frame {
             FromKeeper::Exited { place: p, exit, .. } if *p == place => Some(*exit),
             _ => None,
         });
@@ -189,7 +189,7 @@ fn a_programs_end_takes_its_leftovers_along_and_is_told_only_then() {
 }
 
 #[test]
-fn a_stop_asks_first_and_kills_after_the_grace() {
+fn a_stop_signals_first_and_kills_after_the_timeout() {
     scene(|_| {
         let mut b = Bench::leased();
         let kind = b.place("kind", 100);
@@ -234,7 +234,7 @@ fn a_program_that_cannot_be_executed_fails_its_start_with_a_reason_and_leaves_no
 }
 
 #[test]
-fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() {
+fn programs_die_with_the_keeper_and_its_successor_resumes_no_session() {
     scene(|_| {
         let mut b = Bench::leased();
         let place = b.place("program", 100);
@@ -247,7 +247,7 @@ fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() 
             await_end(process, "a process of a killed keeper");
         }
         b.keeper.wait();
-        b.voter.heard();
+        b.voter.received();
         b.keeper = Keeper::start(&b.dir);
         b.agent = Agent::attach(&mut b.keeper);
         let welcome = b.agent.welcome.clone();
@@ -256,13 +256,13 @@ fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() 
         assert_eq!(welcome.lease.session, None);
         // The new keeper learns of the old session, which is still live in the log, and must not renew it (rule 4).
         let old = b.session;
-        b.agent.say(&ToKeeper::Configure(b.log.configuration(1)));
+        b.agent.send(&ToKeeper::Configure(b.log.configuration(1)));
         b.log = replayed(&mut b, nonce);
         let (session, registered) = b.log.register(1, welcome.nonce);
-        b.agent.say(&registered);
+        b.agent.send(&registered);
         b.agent.leased(session);
         let of_old = |m: &&Message| matches!(m, Message::Renew { session, .. } if *session == old);
-        assert_eq!(b.voter.heard().iter().filter(of_old).count(), 0);
+        assert_eq!(b.voter.received().iter().filter(of_old).count(), 0);
     });
 }
 
@@ -270,9 +270,9 @@ fn a_killed_keeper_takes_everything_along_and_the_next_one_resumes_no_session() 
 fn replayed(b: &mut Bench, old_nonce: pkgctl::engine::Nonce) -> crate::bench::Log {
     let mut log = crate::bench::Log { index: 0, addresses: b.log.addresses.clone() };
     let steps = [log.lease_set(), log.voter_up(1, old_nonce), log.register(1, old_nonce).1];
-    steps.iter().for_each(|step| b.agent.say(step));
+    steps.iter().for_each(|step| b.agent.send(step));
     let up = log.voter_up(1, b.agent.welcome.nonce);
-    b.agent.say(&up);
+    b.agent.send(&up);
     log
 }
 
@@ -292,7 +292,7 @@ fn two_keepers_do_not_run_on_one_root() {
 }
 
 #[test]
-fn the_socket_is_its_owners_alone() {
+fn only_the_owner_can_access_the_socket() {
     scene(|_| {
         let dir = tempfile::tempdir().unwrap();
         let mut keeper = Keeper::start(dir.path());
@@ -338,7 +338,7 @@ fn garbage_from_agent_and_network_harms_nothing() {
 }
 
 #[test]
-fn told_to_end_with_no_agent_it_stops_what_runs_and_ends_well() {
+fn sigterm_without_an_agent_stops_programs_gracefully() {
     scene(|_| {
         let mut b = Bench::leased();
         let place = b.place("program", 100);
@@ -356,14 +356,14 @@ fn told_to_end_with_no_agent_it_stops_what_runs_and_ends_well() {
 }
 
 #[test]
-fn told_to_end_with_an_agent_it_asks_the_agent_and_waits_for_it() {
+fn sigterm_with_an_agent_waits_for_the_agent() {
     scene(|_| {
         let mut b = Bench::leased();
         b.keeper.signal(Signal::SIGTERM);
-        b.agent.hear(|frame| matches!(frame, FromKeeper::Leaving { .. }).then_some(()));
-        b.agent.say(&ToKeeper::Alive);
+        b.agent.wait_for(|frame| matches!(frame, FromKeeper::Leaving { .. }).then_some(()));
+        b.agent.send(&ToKeeper::Alive);
         assert!(b.keeper.child.try_wait().unwrap().is_none());
-        b.agent.say(&ToKeeper::Retire { why: "told to end".to_owned() });
+        b.agent.send(&ToKeeper::Retire { why: "told to end".to_owned() });
         assert_eq!(b.keeper.wait(), Some(0));
     });
 }
@@ -381,8 +381,8 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         let (session, registered) = log.register(1, nonces[0]);
         steps.push(registered);
         for (node, agent) in (1..).zip(&mut agents) {
-            agent.say(&ToKeeper::Configure(log.configuration(node)));
-            steps.iter().for_each(|step| agent.say(step));
+            agent.send(&ToKeeper::Configure(log.configuration(node)));
+            steps.iter().for_each(|step| agent.send(step));
         }
         agents[0].leased(session);
         // Two voters grant the lease, so the third may not be configured yet. Its reply shows that it is.
@@ -397,24 +397,26 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         let begun = boot_now();
         while boot_now() - begun < 2 * TTL.duration() {
             let left =
-                agents[0].hear(|frame| if let FromKeeper::Lease(view) = frame { Some(view.clone()) } else { None });
+                agents[0].wait_for(|frame| if let FromKeeper::Lease(view) = frame { Some(view.clone()) } else { None });
             assert!(!left.over && left.left > Millis(0), "{left:?}");
         }
 
         // Restart the third voter and freeze the holder. The other two agree once their promises expire.
         let mut third = Keeper::start(dirs[2].path());
         let mut agent = Agent::attach(&mut third);
-        agent.say(&ToKeeper::Configure(log.configuration(3)));
+        agent.send(&ToKeeper::Configure(log.configuration(3)));
         steps.push(log.voter_up(3, agent.welcome.nonce));
-        steps.iter().for_each(|step| agent.say(step));
-        agents[1].say(steps.last().unwrap());
+        steps.iter().for_each(|step| agent.send(step));
+        agents[1].send(steps.last().unwrap());
         freeze(keepers[0].pid());
         let frozen_at = boot_now();
-        agents[1].hear(|frame| matches!(frame, FromKeeper::Silent { session: s, .. } if *s == session).then_some(()));
-        agents[1].say(&ToKeeper::Collect { session, ttl: TTL, voters: vec![NodeId(1), NodeId(2), NodeId(3)] });
+        agents[1]
+            .wait_for(|frame| matches!(frame, FromKeeper::Silent { session: s, .. } if *s == session).then_some(()));
+        agents[1].send(&ToKeeper::Collect { session, ttl: TTL, voters: vec![NodeId(1), NodeId(2), NodeId(3)] });
         let mut agreed: Vec<u64> = (0..2)
             .map(|_| {
-                agents[1].hear(|frame| if let FromKeeper::Agreed { voter, .. } = frame { Some(voter.0) } else { None })
+                agents[1]
+                    .wait_for(|frame| if let FromKeeper::Agreed { voter, .. } = frame { Some(voter.0) } else { None })
             })
             .collect();
         let after = boot_now() - frozen_at;
@@ -427,7 +429,7 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
 }
 
 #[test]
-fn an_agent_that_falls_silent_costs_the_lease_and_one_that_is_fit_again_gets_a_new_one() {
+fn an_unresponsive_agent_loses_the_lease_and_gets_a_new_one_after_recovery() {
     scene(|_| {
         let dir = tempfile::tempdir().unwrap();
         let mut command = std::process::Command::new(crate::bench::EXE);
@@ -437,13 +439,13 @@ fn an_agent_that_falls_silent_costs_the_lease_and_one_that_is_fit_again_gets_a_n
         let mut agent = Agent::attach(&mut keeper);
         let mut log = crate::bench::Log::new();
         let voter = crate::bench::Voter::start(&log);
-        agent.say(&ToKeeper::Alive);
+        agent.send(&ToKeeper::Alive);
         let session = introduce(&mut agent, &mut log);
         agent.leased(session);
         agent.over_session(session);
-        agent.say(&ToKeeper::Alive);
+        agent.send(&ToKeeper::Alive);
         let (next, registered) = log.register(1, agent.welcome.nonce);
-        agent.say(&registered);
+        agent.send(&registered);
         agent.leased(next);
         drop(voter);
     });
@@ -488,7 +490,7 @@ fn other_keepers_are_answered_while_hundreds_of_programs_are_started_at_once() {
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let (keeper, asks) = (b.log.addresses[&NodeId(1)], AtomicBool::new(true));
         std::thread::scope(|threads| {
-            let asker = threads.spawn(|| longest_answer(&socket, keeper, &asks));
+            let prober = threads.spawn(|| longest_answer(&socket, keeper, &asks));
             let asking = Asking(&asks);
             let begun = boot_now();
             let program = b.script("sleep 1000");
@@ -503,7 +505,7 @@ fn other_keepers_are_answered_while_hundreds_of_programs_are_started_at_once() {
             }
             let took = boot_now() - begun;
             drop(asking);
-            let longest = asker.join().unwrap();
+            let longest = prober.join().unwrap();
             println!("{CROWD} programs started within {took:?}, the longest answer took {longest:?}");
             assert!(longest < took / 25, "{longest:?} of {took:?}: answers wait for starts");
         });

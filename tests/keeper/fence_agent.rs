@@ -31,7 +31,7 @@ fn device(options: &[(&str, &str)]) -> FenceDevice {
     }
 }
 
-async fn say(device: &FenceDevice, action: &str) -> FenceSaid {
+async fn invoke(device: &FenceDevice, action: &str) -> FenceSaid {
     let input = device.input(&NodeName::new("n1").unwrap(), action);
     run(AGENT, &input, Duration::from_secs(60), Keep::End).await
 }
@@ -42,7 +42,7 @@ fn code(said: &FenceSaid) -> i32 {
 }
 
 #[tokio::test]
-async fn a_real_agents_metadata_tell_good_options_from_bad_ones() {
+async fn options_are_validated_against_a_real_agents_metadata() {
     if !is_there() {
         return;
     }
@@ -56,27 +56,27 @@ async fn a_real_agents_metadata_tell_good_options_from_bad_ones() {
 }
 
 #[tokio::test]
-async fn a_real_agent_switches_off_and_on_and_says_which_it_is() {
+async fn a_real_agent_switches_power_and_reports_its_status() {
     if !is_there() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("status");
     let device = device(&[("status_file", file.to_str().unwrap())]);
-    assert_eq!(code(&say(&device, "on").await), 0);
-    assert_eq!(code(&say(&device, "status").await), CODE_ON);
-    assert_eq!(code(&say(&device, "monitor").await), 0);
-    assert_eq!(code(&say(&device, "off").await), 0);
-    assert_eq!(code(&say(&device, "status").await), CODE_OFF);
+    assert_eq!(code(&invoke(&device, "on").await), 0);
+    assert_eq!(code(&invoke(&device, "status").await), CODE_ON);
+    assert_eq!(code(&invoke(&device, "monitor").await), 0);
+    assert_eq!(code(&invoke(&device, "off").await), 0);
+    assert_eq!(code(&invoke(&device, "status").await), CODE_OFF);
     assert_eq!(std::fs::read_to_string(&file).unwrap().trim(), "off");
 }
 
 #[tokio::test]
-async fn what_a_real_agent_says_of_a_failure_is_kept() {
+async fn a_real_agents_error_output_is_kept() {
     if !is_there() {
         return;
     }
-    let said = say(&device(&[("status_file", "/no/such/directory/status"), ("power_timeout", "1")]), "on").await;
+    let said = invoke(&device(&[("status_file", "/no/such/directory/status"), ("power_timeout", "1")]), "on").await;
     let FenceSaid::Ran { code, output } = said else { panic!("{said:?}") };
     assert_ne!(code, 0);
     println!("it said: {output}");

@@ -9,7 +9,7 @@ use pkgctl::host::process::Process;
 
 use super::bench::PATIENCE;
 
-const LOOK_EVERY: Duration = Duration::from_millis(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// The state and parent of a process, from /proc.
 fn stat(pid: i32) -> Option<(char, i32)> {
@@ -76,15 +76,15 @@ pub fn await_end(process: &Process, what: &str) {
     assert_eq!(ready, 1, "{what} has not ended");
 }
 
-/// Polls until `look` returns a value.
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls until `check` returns a value.
+pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let (_never, pause) = std::sync::mpsc::channel::<()>();
     let begun = boot_now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = check() {
             return found;
         }
         assert!(boot_now() - begun < PATIENCE, "{what}: not in time");
-        let _ = pause.recv_timeout(LOOK_EVERY);
+        let _ = pause.recv_timeout(POLL_INTERVAL);
     }
 }

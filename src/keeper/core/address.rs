@@ -52,7 +52,7 @@ pub enum Until {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ItemState {
     /// Still present.
-    Here,
+    Present,
     /// Removed, and the agent needs no further report.
     Gone,
     /// Removed without a request from the current agent, which must be notified.
@@ -72,7 +72,7 @@ impl Address {
     }
 
     /// The snapshot entry, unless the address is starting or stopping.
-    pub fn up(&self) -> Option<Up> {
+    pub fn snapshot(&self) -> Option<Up> {
         (self.phase == Phase::Up).then(|| match self.options.is_default() {
             true => Up::Address(self.ip.clone()),
             false => Up::AddressWithOptions(self.ip.clone(), self.options.clone()),
@@ -149,29 +149,29 @@ impl Address {
                     self.phase = Phase::Set;
                 }
                 out.answer_all(std::mem::take(&mut self.sets), &OperationOutcome::Ok);
-                ItemState::Here
+                ItemState::Present
             }
             AddressEvent::Up => {
                 if self.is_starting() {
                     self.phase = Phase::Up;
                 }
                 self.answer_starts(&OperationOutcome::Ok, out);
-                ItemState::Here
+                ItemState::Present
             }
             AddressEvent::Failed { why } => {
                 self.answer_starts(&OperationOutcome::Failed { why }, out);
                 // If a stop is in progress, the worker will still report its result.
-                if self.is_starting() { ItemState::Gone } else { ItemState::Here }
+                if self.is_starting() { ItemState::Gone } else { ItemState::Present }
             }
             AddressEvent::Down => self.down(out),
             AddressEvent::Stuck { why } => {
                 out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why });
                 self.phase = Phase::Stuck { retry_at: now + STUCK_RETRY };
-                ItemState::Here
+                ItemState::Present
             }
             AddressEvent::Lapsed { why } => match self.phase {
                 // The worker will still report the result of the stop.
-                Phase::Stopping => ItemState::Here,
+                Phase::Stopping => ItemState::Present,
                 Phase::Starting | Phase::Set | Phase::Up | Phase::Stuck { .. } => {
                     self.answer_starts(&OperationOutcome::Refused { why: why.clone() }, out);
                     ItemState::Lapsed(why)
@@ -224,7 +224,7 @@ impl Address {
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it.
-    pub fn shown(&self) -> Option<RunningKind> {
+    pub fn running_kind(&self) -> Option<RunningKind> {
         (!self.is_starting()).then(|| RunningKind::Ip(self.ip.clone()))
     }
 }

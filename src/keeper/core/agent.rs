@@ -12,7 +12,7 @@ use crate::package::Millis;
 #[derive(Clone, Debug)]
 pub struct AgentHealth {
     /// The time of the last `Alive` message, or of the keeper's start if there has been none.
-    heard: HolderTime,
+    last_alive: HolderTime,
     /// Renewals have stopped because the agent is unresponsive.
     silent: bool,
     /// Why the node is going out of service (permanent store failure or shutdown). Cleared when the session is over.
@@ -21,28 +21,28 @@ pub struct AgentHealth {
 
 impl AgentHealth {
     pub(super) fn new(now: HolderTime) -> Self {
-        Self { heard: now, silent: false, retired: None }
+        Self { last_alive: now, silent: false, retired: None }
     }
 
     /// Whether the agent has reported itself healthy within the grace period.
-    pub(super) fn is_fit(&self, grace: Duration, now: HolderTime) -> bool {
-        now.since(self.heard) < grace
+    pub(super) fn is_healthy(&self, grace: Duration, now: HolderTime) -> bool {
+        now.since(self.last_alive) < grace
     }
 
     pub(super) fn grace_ends(&self, grace: Duration) -> HolderTime {
-        self.heard + grace
+        self.last_alive + grace
     }
 
     /// Whether renewals have stopped because the agent is unresponsive.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(super) fn is_unresponsive(&self) -> bool {
         self.silent
     }
 
     /// Records the agent's health and returns whether it changed.
-    pub(super) fn turned(&mut self, fit: bool) -> bool {
-        let news = self.silent == fit;
-        self.silent = !fit;
-        news
+    pub(super) fn set_healthy(&mut self, healthy: bool) -> bool {
+        let changed = self.silent == healthy;
+        self.silent = !healthy;
+        changed
     }
 }
 
@@ -61,16 +61,16 @@ impl Core {
             ToKeeper::Configure(configuration) => self.configure(configuration, now),
             ToKeeper::Learn(step) => self.learn(step, now),
             ToKeeper::KeepRunning(order) => {
-                if let Some(report) = self.tenure.receive_order(order) {
+                if let Some(report) = self.own_session.receive_order(order) {
                     self.out.tell(FromKeeper::KeepRunning(report));
                 }
             }
-            ToKeeper::Alive => self.agent.heard = now.holder,
+            ToKeeper::Alive => self.agent.last_alive = now.holder,
             ToKeeper::Retire { why } => self.retire(why, now),
             ToKeeper::Upgrade => self.out.push(Effect::Upgrade),
             ToKeeper::End { why } => {
                 self.retire(why, now);
-                self.end_alone();
+                self.shut_down_without_agent();
             }
             ToKeeper::Collect { session, ttl, voters } => {
                 if let Err(why) = self.collections.begin(session, ttl, voters, now.voter) {
@@ -112,7 +112,7 @@ impl Core {
         for (session, since) in self.voter.silent(now.voter) {
             self.out.tell(FromKeeper::Silent { session, since: Millis::from(since) });
         }
-        self.tell_leaving();
+        self.report_shutdown();
     }
 
     /// Applies a configuration. The cluster and node ids cannot change during the life of the process.
@@ -138,7 +138,7 @@ impl Core {
             self.configuration = Some(new);
         }
         if rekeyed {
-            self.tell_lease(now);
+            self.report_lease(now);
         }
     }
 
@@ -146,7 +146,7 @@ impl Core {
         if self.knowledge.learn(step) {
             self.collections.learn(&self.knowledge);
             let notices = self.voter.due(&self.knowledge, now.voter);
-            self.notice(notices);
+            self.forward_notices(notices);
         }
     }
 
@@ -158,8 +158,8 @@ impl Core {
         );
         self.agent.retired = Some(why);
         // If a shutdown was waiting for the agent, the keeper now completes it.
-        self.leave_alone();
-        if self.tenure.held().is_some() && !self.tenure.has_lease() {
+        self.stop_waiting_for_agent();
+        if self.own_session.held().is_some() && !self.own_session.has_lease() {
             self.end_session("the agent took this node out of service while the node had no valid lease", now);
         }
     }

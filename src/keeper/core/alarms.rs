@@ -52,7 +52,7 @@ mod tests {
     use crate::package::{PackageName, ResourceName};
 
     #[test]
-    fn what_is_due_is_handed_out_once_in_order_and_by_its_newest_time() {
+    fn timers_fire_once_in_order_of_their_latest_setting() {
         let place = |name| Place {
             package: PackageName::new(name).unwrap(),
             resource: ResourceName::new("program").unwrap(),

@@ -132,8 +132,8 @@ mod tests {
         assert_eq!(asked(&mut c, 0), [1, 2]);
         assert_eq!(asked(&mut c, 49), [0; 0]);
         assert_eq!(asked(&mut c, 50), [1, 2]);
-        let word = c.agreed(S, NodeId(1), Incarnation(3), at(60));
-        assert!(matches!(word, Some(FromKeeper::Agreed { after: Millis(60), .. })), "{word:?}");
+        let report = c.agreed(S, NodeId(1), Incarnation(3), at(60));
+        assert!(matches!(report, Some(FromKeeper::Agreed { after: Millis(60), .. })), "{report:?}");
         assert_eq!(asked(&mut c, 100), [1, 2], "it may begin a new incarnation, in which it has not agreed");
         assert!(c.agreed(S, NodeId(1), Incarnation(3), at(110)).is_none(), "a duplicate is no news");
         assert!(c.agreed(S, NodeId(1), Incarnation(4), at(110)).is_some(), "a newer incarnation is");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_asked_after_abandon_or_once_the_log_has_decided() {
+    fn requests_stop_after_abandon_or_expiry() {
         let mut c = Collections::default();
         c.begin(S, TTL, vec![NodeId(1)], at(0)).unwrap();
         c.abandon(S);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn agreements_of_strangers_and_of_other_sessions_are_ignored() {
+    fn unrequested_agreements_are_ignored() {
         let mut c = Collections::default();
         c.begin(S, TTL, vec![NodeId(1)], at(0)).unwrap();
         assert!(c.agreed(S, NodeId(9), Incarnation(1), at(1)).is_none());
@@ -161,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn collecting_again_keeps_the_time_of_the_first_question_and_asks_everybody_again() {
+    fn a_repeated_collection_keeps_its_start_time_and_queries_all_voters() {
         let mut c = Collections::default();
         c.begin(S, TTL, vec![NodeId(1)], at(0)).unwrap();
         c.agreed(S, NodeId(1), Incarnation(1), at(10)).unwrap();
         c.begin(S, TTL, vec![NodeId(1)], at(20)).unwrap();
         assert_eq!(asked(&mut c, 20), [1]);
-        let word = c.agreed(S, NodeId(1), Incarnation(1), at(30));
-        assert!(matches!(word, Some(FromKeeper::Agreed { after: Millis(30), .. })));
+        let report = c.agreed(S, NodeId(1), Incarnation(1), at(30));
+        assert!(matches!(report, Some(FromKeeper::Agreed { after: Millis(30), .. })));
     }
 }

@@ -10,7 +10,7 @@ use super::items::{Body, Items, ResourceItem};
 use super::limits::{ENDED_PER_MS, ITEMS_MAX, SIGTERM, START_HOLDS_PLACE, STARTS_MAX, TEARDOWN_GRACE};
 use super::outbox::Outbox;
 use super::ports::{AddressEvent, Effect, ProgramEvent, StorageEvent};
-use super::program::{Asker, End, Program};
+use super::program::{End, Program, Requester};
 use super::snapshot::UpItem;
 use super::storage::Storage;
 use super::waiter::Waiter;
@@ -28,7 +28,7 @@ pub struct Inventory {
     last_number: u64,
     alarms: Alarms,
     /// Storage to be released once its dependents are gone.
-    doomed: BTreeSet<Place>,
+    awaiting_dependents: BTreeSet<Place>,
     /// Starts in progress.
     lane: Lane<Place, HolderTime>,
     /// Queued starts, oldest first.
@@ -49,7 +49,7 @@ impl Default for Inventory {
             items: Items::default(),
             last_number: 0,
             alarms: Alarms::default(),
-            doomed: BTreeSet::new(),
+            awaiting_dependents: BTreeSet::new(),
             lane: Lane::new(STARTS_MAX, START_HOLDS_PLACE),
             waiting: VecDeque::new(),
         }
@@ -65,8 +65,8 @@ impl Inventory {
     }
 
     /// The snapshot entries, or `None` if any resource is not fully up.
-    pub fn up(&self) -> Option<Vec<UpItem>> {
-        self.waiting.is_empty().then(|| self.items.iter().map(ResourceItem::up).collect()).flatten()
+    pub fn snapshot(&self) -> Option<Vec<UpItem>> {
+        self.waiting.is_empty().then(|| self.items.iter().map(ResourceItem::snapshot).collect()).flatten()
     }
 
     /// Starts a program (idempotent). The caller has checked that the start is permitted.
@@ -74,7 +74,7 @@ impl Inventory {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Program(program) => program.start_again(waiter),
-                other @ (Body::Address(_) | Body::Storage(_)) => Some(is_another(&place, other)),
+                other @ (Body::Address(_) | Body::Storage(_)) => Some(kind_mismatch(&place, other)),
             };
             return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
         }
@@ -106,7 +106,7 @@ impl Inventory {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Address(address) => address.start_again(until, waiter),
-                other @ (Body::Program(_) | Body::Storage(_)) => Some(is_another(&place, other)),
+                other @ (Body::Program(_) | Body::Storage(_)) => Some(kind_mismatch(&place, other)),
             };
             return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
         }
@@ -120,7 +120,7 @@ impl Inventory {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Storage(storage) => storage.start_again(waiter),
-                other @ (Body::Program(_) | Body::Address(_)) => Some(is_another(&place, other)),
+                other @ (Body::Program(_) | Body::Address(_)) => Some(kind_mismatch(&place, other)),
             };
             return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
         }
@@ -149,7 +149,7 @@ impl Inventory {
     }
 
     /// Dequeues cancelled starts, for one resource or for all. They never began, so there is nothing to undo.
-    fn drop_unbegun(&mut self, only: Option<&Place>, now: HolderTime, out: &mut Outbox) {
+    fn drop_cancelled_starts(&mut self, only: Option<&Place>, now: HolderTime, out: &mut Outbox) {
         let (items, mut dropped) = (&mut self.items, Vec::new());
         self.waiting.retain(|(place, _)| {
             let ended =
@@ -181,11 +181,11 @@ impl Inventory {
     /// The message names the storage resource.
     pub fn admit(&self, place: &Place) -> Result<(), String> {
         let others = self.items.of(&place.package).filter(|item| item.place.resource != place.resource);
-        let falling = others.into_iter().find(|item| match &item.body {
+        let stopping = others.into_iter().find(|item| match &item.body {
             Body::Storage(storage) => !storage.is_wanted(),
             Body::Program(_) | Body::Address(_) => false,
         });
-        match falling {
+        match stopping {
             None => Ok(()),
             Some(item) => Err(format!(
                 "resource '{}' is stopping, so resources that depend on it cannot start",
@@ -226,23 +226,23 @@ impl Inventory {
         if let Some(item) = self.items.find(place) {
             let place = item.place.clone();
             self.alarms.set(&place, None);
-            self.doomed.remove(&place);
+            self.awaiting_dependents.remove(&place);
             self.items.remove(&place);
         }
     }
 
-    /// Updates `alarms` and `doomed` after an item has changed.
-    fn mind(&mut self, place: &Place) {
+    /// Updates `alarms` and `awaiting_dependents` after an item has changed.
+    fn reschedule(&mut self, place: &Place) {
         let Some(item) = self.items.at(place) else { return };
         self.alarms.set(place, item.wake());
-        match item.is_doomed() {
-            true => self.doomed.insert(place.clone()),
-            false => self.doomed.remove(place),
+        match item.awaits_dependents() {
+            true => self.awaiting_dependents.insert(place.clone()),
+            false => self.awaiting_dependents.remove(place),
         };
     }
 
-    fn mind_each(&mut self, changed: &[Place]) {
-        changed.iter().for_each(|place| self.mind(place));
+    fn reschedule_each(&mut self, changed: &[Place]) {
+        changed.iter().for_each(|place| self.reschedule(place));
     }
 
     /// Stops a program gracefully. Succeeds if the program is absent.
@@ -257,8 +257,8 @@ impl Inventory {
     ) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
-            Body::Program(program) => program.stop(place, signal, grace, Asker::Agent(waiter), now, out),
-            other @ (Body::Address(_) | Body::Storage(_)) => Some(is_another(place, other)),
+            Body::Program(program) => program.stop(place, signal, grace, Requester::Agent(waiter), now, out),
+            other @ (Body::Address(_) | Body::Storage(_)) => Some(kind_mismatch(place, other)),
         };
         self.after_stop(place, waiter, answer, now, out);
     }
@@ -273,7 +273,7 @@ impl Inventory {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
             Body::Address(address) => address.stop(place, waiter, out),
-            other @ (Body::Program(_) | Body::Storage(_)) => Some(is_another(place, other)),
+            other @ (Body::Program(_) | Body::Storage(_)) => Some(kind_mismatch(place, other)),
         };
         self.after_stop(place, waiter, answer, now, out);
     }
@@ -282,8 +282,8 @@ impl Inventory {
     pub fn stop_storage(&mut self, place: &Place, within: Millis, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
-            Body::Storage(storage) => storage.stop(place, within, Asker::Agent(waiter), now, out),
-            other @ (Body::Program(_) | Body::Address(_)) => Some(is_another(place, other)),
+            Body::Storage(storage) => storage.stop(place, within, Requester::Agent(waiter), now, out),
+            other @ (Body::Program(_) | Body::Address(_)) => Some(kind_mismatch(place, other)),
         };
         self.after_stop(place, waiter, answer, now, out);
     }
@@ -297,8 +297,8 @@ impl Inventory {
         out: &mut Outbox,
     ) {
         answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
-        self.mind(place);
-        self.drop_unbegun(Some(place), now, out);
+        self.reschedule(place);
+        self.drop_cancelled_starts(Some(place), now, out);
     }
 
     /// The item to stop. If it is absent or belongs to another ownership, answers `waiter` and returns `None`.
@@ -333,7 +333,7 @@ impl Inventory {
     }
 
     /// Describes the resources that are still active.
-    pub fn left(&self) -> Option<String> {
+    pub fn describe_active(&self) -> Option<String> {
         let mut left = self.items.iter().filter(|item| !item.is_gone());
         let first = left.next()?;
         let what = match &first.body {
@@ -349,7 +349,7 @@ impl Inventory {
     }
 
     /// Discards the unreported exits of a released package.
-    pub fn forget(&mut self, package: &PackageName) {
+    pub fn discard_exits(&mut self, package: &PackageName) {
         self.items.retain_of(package, |item| !item.is_gone());
     }
 
@@ -359,13 +359,13 @@ impl Inventory {
         let Body::Program(program) = &mut item.body else { return };
         let ProgramEvent::Gone { by_deadline } = event else {
             program.event(place, event, out);
-            return self.mind(place);
+            return self.reschedule(place);
         };
         let told = place.clone();
         match program.gone(by_deadline || deadline_passed, out) {
             End::Exited { exit, .. } if !out.is_attached() => {
-                program.leave_untold(exit);
-                return self.mind(place);
+                program.keep_unreported(exit);
+                return self.reschedule(place);
             }
             End::Exited { exit, left_others } => out.tell(FromKeeper::Exited { place: told, exit, left_others }),
             End::Lapsed(why) => out.tell(FromKeeper::Lapsed { place: told, why }),
@@ -379,7 +379,7 @@ impl Inventory {
         let Some(item) = self.items.at(place) else { return };
         let Body::Address(address) = &mut item.body else { return };
         let step = address.event(event, now, out);
-        self.take_step(place, step, out);
+        self.apply_state(place, step, out);
     }
 
     /// Handles the result of a storage operation, or the loss of the storage.
@@ -391,7 +391,7 @@ impl Inventory {
         let Some(item) = self.items.at(place) else { return };
         let Body::Storage(storage) = &mut item.body else { return };
         let step = storage.event(place, event, now, out);
-        self.take_step(place, step, out);
+        self.apply_state(place, step, out);
     }
 
     /// Immediately terminates the dependents of lost storage, which would otherwise use the directory beneath the mount
@@ -404,18 +404,18 @@ impl Inventory {
         }
         out.tell(FromKeeper::Lapsed { place: place.clone(), why: why.to_owned() });
         let later = self.items.iter_mut().filter(|item| item.place.package == place.package && item.number > number);
-        let changed = changing(later, |item| match &mut item.body {
+        let changed = update_each(later, |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Storage(storage) => storage.lapse(&item.place, why, out),
             Body::Address(_) => {}
         });
-        self.mind(place);
-        self.mind_each(&changed);
+        self.reschedule(place);
+        self.reschedule_each(&changed);
     }
 
-    fn take_step(&mut self, place: &Place, step: ItemState, out: &mut Outbox) {
+    fn apply_state(&mut self, place: &Place, step: ItemState, out: &mut Outbox) {
         match step {
-            ItemState::Here => self.mind(place),
+            ItemState::Present => self.reschedule(place),
             ItemState::Gone => self.remove(place),
             ItemState::Lapsed(why) => {
                 self.remove(place);
@@ -425,7 +425,7 @@ impl Inventory {
     }
 
     /// The additional time that the kernel needs to kill all programs instead of one (rule 22).
-    pub fn time_to_end(&self) -> Duration {
+    pub fn extra_kill_time(&self) -> Duration {
         Duration::from_millis((self.items.programs() / ENDED_PER_MS) as u64)
     }
 
@@ -441,48 +441,48 @@ impl Inventory {
     /// Kills leashes and starting storage helpers after the deadline, as a backstop for the kernel's timers. The guard
     /// blocks addresses independently.
     pub fn lapse_programs(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
-        let changed = changing(self.items.iter_mut(), |item| match &mut item.body {
+        let changed = update_each(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Storage(storage) if storage.is_armed() => storage.lapse(&item.place, why, out),
             Body::Storage(_) | Body::Address(_) => {}
         });
-        self.mind_each(&changed);
-        self.drop_unbegun(None, now, out);
+        self.reschedule_each(&changed);
+        self.drop_cancelled_starts(None, now, out);
     }
 
     /// Terminates all resources immediately because the session has ended.
     pub fn lapse_all(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
-        let changed = changing(self.items.iter_mut(), |item| match &mut item.body {
+        let changed = update_each(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Address(address) => address.give_up(&item.place, why, out),
             // Storage is released once its dependents are gone.
             Body::Storage(storage) => storage.lapse(&item.place, why, out),
         });
-        self.mind_each(&changed);
-        self.drop_unbegun(None, now, out);
+        self.reschedule_each(&changed);
+        self.drop_cancelled_starts(None, now, out);
     }
 
     /// Gracefully stops the most recently started resource of each package. Call again whenever a resource has stopped.
     pub fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
-        let (grace, asker) = (Millis::from(TEARDOWN_GRACE), Asker::Keeper { why });
-        let changed = changing(self.items.last_of_each(), |item| match &mut item.body {
+        let (grace, requester) = (Millis::from(TEARDOWN_GRACE), Requester::Keeper { why });
+        let changed = update_each(self.items.last_of_each(), |item| match &mut item.body {
             Body::Program(program) if program.is_wanted() => {
-                drop(program.stop(&item.place, SIGTERM, grace, asker, now, out));
+                drop(program.stop(&item.place, SIGTERM, grace, requester, now, out));
             }
             Body::Address(address) => address.give_up(&item.place, why, out),
             Body::Storage(storage) if storage.is_wanted() => {
-                drop(storage.stop(&item.place, grace, asker, now, out));
+                drop(storage.stop(&item.place, grace, requester, now, out));
             }
             Body::Program(_) | Body::Storage(_) => {}
         });
-        self.mind_each(&changed);
-        self.drop_unbegun(None, now, out);
+        self.reschedule_each(&changed);
+        self.drop_cancelled_starts(None, now, out);
     }
 
     /// Runs expired timers, and releases lapsed storage that has no dependents left.
     pub fn tick(&mut self, now: HolderTime, out: &mut Outbox) {
         let due = self.alarms.take_due(now);
-        for place in due.into_iter().chain(self.doomed.clone()) {
+        for place in due.into_iter().chain(self.awaiting_dependents.clone()) {
             // Addresses do not depend on storage.
             let last = self.items.last_on_storage(&place.package);
             let Some(item) = self.items.at(&place) else { continue };
@@ -492,7 +492,7 @@ impl Inventory {
                 Body::Program(program) => program.tick(&place, now, out),
                 Body::Address(address) => address.tick(&place, now, out),
             }
-            self.mind(&place);
+            self.reschedule(&place);
         }
     }
 
@@ -506,9 +506,9 @@ impl Inventory {
     pub fn hand_over(&mut self) -> Vec<Running> {
         let shown = self.items.iter().filter_map(|item| {
             let what = match &item.body {
-                Body::Program(program) => program.shown(),
-                Body::Address(address) => address.shown(),
-                Body::Storage(storage) => storage.shown(),
+                Body::Program(program) => program.running_kind(),
+                Body::Address(address) => address.running_kind(),
+                Body::Storage(storage) => storage.running_kind(),
             };
             what.map(|what| Running { place: item.place.clone(), what })
         });
@@ -520,23 +520,23 @@ impl Inventory {
 }
 
 /// Applies `act` to each item, and returns those that must be rescheduled.
-fn changing<'i>(
+fn update_each<'i>(
     items: impl Iterator<Item = &'i mut ResourceItem>,
     mut act: impl FnMut(&mut ResourceItem),
 ) -> Vec<Place> {
     let changed = items.filter_map(|item| {
-        let before = (item.wake(), item.is_doomed());
+        let before = (item.wake(), item.awaits_dependents());
         act(item);
-        ((item.wake(), item.is_doomed()) != before).then(|| item.place.clone())
+        ((item.wake(), item.awaits_dependents()) != before).then(|| item.place.clone())
     });
     changed.collect()
 }
 
-fn is_another(place: &Place, body: &Body) -> OperationOutcome {
+fn kind_mismatch(place: &Place, body: &Body) -> OperationOutcome {
     refused(format!(
         "resource '{}' is active on this node as a different kind of resource ({})",
         place.resource,
-        body.word()
+        body.kind_name()
     ))
 }
 

@@ -115,11 +115,11 @@ fn last<'i>(items: impl Iterator<Item = &'i ResourceItem>) -> Option<u64> {
 
 impl ResourceItem {
     /// The snapshot entry, if the resource is fully up.
-    pub fn up(&self) -> Option<UpItem> {
+    pub fn snapshot(&self) -> Option<UpItem> {
         let what = match &self.body {
-            Body::Program(program) => program.up().map(Up::Program),
-            Body::Address(address) => address.up(),
-            Body::Storage(storage) => storage.up().map(Up::Storage),
+            Body::Program(program) => program.snapshot().map(Up::Program),
+            Body::Address(address) => address.snapshot(),
+            Body::Storage(storage) => storage.snapshot().map(Up::Storage),
         };
         what.map(|what| UpItem { place: self.place.clone(), number: self.number, what })
     }
@@ -149,9 +149,9 @@ impl ResourceItem {
     }
 
     /// Whether this is storage to be released once its dependents are gone.
-    pub fn is_doomed(&self) -> bool {
+    pub fn awaits_dependents(&self) -> bool {
         match &self.body {
-            Body::Storage(storage) => storage.is_doomed(),
+            Body::Storage(storage) => storage.awaits_dependents(),
             Body::Program(_) | Body::Address(_) => false,
         }
     }
@@ -180,7 +180,7 @@ impl From<UpItem> for ResourceItem {
 
 impl Body {
     /// The kind of resource, for messages.
-    pub fn word(&self) -> &'static str {
+    pub fn kind_name(&self) -> &'static str {
         match self {
             Body::Program(_) => "a program",
             Body::Address(_) => "an address",

@@ -32,12 +32,12 @@ impl Core {
         match message {
             Message::Renew { .. } | Message::Query { .. } | Message::Ask { .. } => {
                 let notices = self.voter.receive(from, &message, &self.knowledge, now.voter);
-                self.notice(notices);
+                self.forward_notices(notices);
             }
-            Message::Ack { .. } | Message::Refuse { .. } => self.tenure.receive(from, &message, now.holder),
+            Message::Ack { .. } | Message::Refuse { .. } => self.own_session.receive(from, &message, now.holder),
             Message::Agreed { session, incarnation } => {
-                let word = self.collections.agreed(session, from, incarnation, now.voter);
-                word.into_iter().for_each(|word| self.out.tell(word));
+                let report = self.collections.agreed(session, from, incarnation, now.voter);
+                report.into_iter().for_each(|report| self.out.tell(report));
             }
             Message::AskSet { nonce } => {
                 // Rule 16: confirm only a set that is known under rule 7.
@@ -46,10 +46,10 @@ impl Core {
             }
             Message::KnowsSet { nonce, set } => self.surveys.knows_set(nonce, from, set),
             Message::Ping { nonce } => {
-                self.sought = (Some(from) != self.node()).then_some(now.holder).or(self.sought);
+                self.last_pinged = (Some(from) != self.node()).then_some(now.holder).or(self.last_pinged);
                 if !self.apart.is_empty() {
                     // The agent may be waiting for `is_sought` to become true.
-                    self.tell_lease(now);
+                    self.report_lease(now);
                 }
                 let ready = self.voter.is_ready(&self.knowledge);
                 self.send(from, Message::Pong { nonce, ready });
@@ -64,11 +64,11 @@ impl Core {
     pub(super) fn is_sought(&self, now: HolderTime) -> bool {
         let settled = self.configuration.as_ref().map_or(Duration::ZERO, |c| c.profile.ttl().duration() / 2);
         let is_news = |at: HolderTime| self.apart.values().all(|cut| at.since(*cut) >= settled);
-        self.sought.is_some_and(|at| now.since(at) < SOUGHT_LASTS && is_news(at))
+        self.last_pinged.is_some_and(|at| now.since(at) < SOUGHT_LASTS && is_news(at))
     }
 
     /// Forwards the voter's output to other keepers and to the agent.
-    pub(super) fn notice(&mut self, notices: Vec<Notice>) {
+    pub(super) fn forward_notices(&mut self, notices: Vec<Notice>) {
         for notice in notices {
             match notice {
                 Notice::Send { to, message } => self.send(to, message),
@@ -83,16 +83,16 @@ impl Core {
     /// Sends to another keeper, or to this one.
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         if self.node() == Some(to) {
-            self.mail.push_back(message);
+            self.loopback.push_back(message);
         } else {
             self.out.push(Effect::Send { to, message });
         }
     }
 
     /// Delivers this node's messages to itself. The loop terminates because replies cause no further messages.
-    pub(super) fn read_mail(&mut self, now: Now) {
+    pub(super) fn deliver_loopback(&mut self, now: Now) {
         let Some(me) = self.node() else { return };
-        while let Some(message) = self.mail.pop_front() {
+        while let Some(message) = self.loopback.pop_front() {
             self.deliver(me, message, now);
         }
     }

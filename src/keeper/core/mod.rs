@@ -4,7 +4,7 @@
 //! Both the daemon's poll loop and the simulator drive this code.
 //!
 //! - `ports`: inputs, effects and clocks. `outbox` and `waiter` collect effects and route replies.
-//! - `tenure`: this keeper's own session. `voter`: promises to holders. `collect`: agreements to expire a session.
+//! - `own_session`: this keeper's own session. `voter`: promises to holders. `collect`: agreements to expire a session.
 //! - `holdings`, `inventory`, `items`, `alarms`: the active resources and their timers.
 //! - `program`, `address`, `storage`: the state machine of each resource. `runs`: commands in a program's leash.
 //! - `tokens`: fencing token checks (rule 20).
@@ -28,13 +28,13 @@ pub mod limits;
 mod messages;
 mod operations;
 mod outbox;
+mod own_session;
 mod ports;
 mod program;
 mod runs;
 mod snapshot;
 mod storage;
 mod survey;
-mod tenure;
 mod tokens;
 mod voter;
 mod waiter;
@@ -55,9 +55,9 @@ use self::collect::Collections;
 use self::due::Leaving;
 use self::holdings::Holdings;
 use self::outbox::Outbox;
+use self::own_session::OwnSession;
 use self::runs::Runs;
 use self::survey::Surveys;
-use self::tenure::Tenure;
 use self::tokens::Tokens;
 use self::voter::Voter;
 use self::watchdog::Watchdog;
@@ -73,7 +73,7 @@ pub struct Core {
     /// `None` until the agent has sent it.
     configuration: Option<Configuration>,
     knowledge: Knowledge,
-    tenure: Tenure,
+    own_session: OwnSession,
     voter: Voter,
     collections: Collections,
     surveys: Surveys,
@@ -84,7 +84,7 @@ pub struct Core {
     leaving: Leaving,
     watchdog: Watchdog,
     /// When the next periodic lease report is due.
-    view_at: HolderTime,
+    next_report_at: HolderTime,
     /// The difference between the clock rates, if it exceeds rho/2.
     skew_ppm: Option<i32>,
     /// Which interfaces carry no traffic, and why.
@@ -93,10 +93,10 @@ pub struct Core {
     /// Nodes that are reachable only over additional networks, and when each was lost on the `listen` network.
     apart: BTreeMap<NodeId, HolderTime>,
     /// When another node last pinged this keeper.
-    sought: Option<HolderTime>,
+    last_pinged: Option<HolderTime>,
     out: Outbox,
     /// Messages from this node to itself, because a keeper also votes on its own lease.
-    mail: VecDeque<Message>,
+    loopback: VecDeque<Message>,
 }
 
 impl Core {
@@ -105,24 +105,24 @@ impl Core {
         Self {
             configuration: None,
             knowledge: Knowledge::default(),
-            tenure: Tenure::default(),
+            own_session: OwnSession::default(),
             voter: Voter::new(settings.nonce, now.voter, settings.rules),
             collections: Collections::default(),
             surveys: Surveys::new(settings.nonce),
-            tokens: Tokens::under(settings.rules),
+            tokens: Tokens::new(settings.rules),
             holdings: Holdings::default(),
             runs: Runs::default(),
             agent: AgentHealth::new(now.holder),
             leaving: Leaving::default(),
             watchdog: Watchdog::default(),
-            view_at: now.holder,
+            next_report_at: now.holder,
             skew_ppm: None,
             dead_interfaces: BTreeMap::new(),
             contested: BTreeMap::new(),
             apart: BTreeMap::new(),
-            sought: None,
+            last_pinged: None,
             out: Outbox::default(),
-            mail: VecDeque::new(),
+            loopback: VecDeque::new(),
             settings,
         }
     }
@@ -150,21 +150,21 @@ impl Core {
                 self.holdings.leased.storage_event(&place, event, now.holder, &mut self.out)
             }
             Input::Note { package, text } => self.out.note(package.as_ref(), text),
-            Input::Skew { ppm } => self.skewed(ppm, now),
+            Input::Skew { ppm } => self.update_skew(ppm, now),
             Input::Watchdog(event) => self.watchdog_event(event, now),
             Input::DeadInterfaces(dead) => {
                 self.dead_interfaces = dead;
-                self.tell_lease(now);
+                self.report_lease(now);
             }
             Input::Contested(contested) => {
                 self.contested = contested;
-                self.tell_lease(now);
+                self.report_lease(now);
             }
             Input::Apart(apart) => {
                 self.apart = apart;
-                self.tell_lease(now);
+                self.report_lease(now);
             }
-            Input::Terminate => self.leave(now),
+            Input::Terminate => self.begin_shutdown(now),
         }
         self.do_due(now);
         self.out.take()
@@ -190,9 +190,9 @@ impl Core {
     /// When the leashes kill: T less the margin (rule 22). None without a lease.
     fn leash_deadline(&self) -> Option<HolderTime> {
         // The cap leaves time to start resources. Even the shortest lease accommodates about 300 programs.
-        let longer = self.holdings.leased.time_to_end().min(self.tenure.ttl().duration() / 4);
+        let longer = self.holdings.leased.extra_kill_time().min(self.own_session.ttl().duration() / 4);
         let margin = self.settings.leash_margin + longer;
-        self.tenure.given().map(|until| self.settings.enforcement.end_of(until).back(margin))
+        self.own_session.propagated_until().map(|until| self.settings.enforcement.end_of(until).back(margin))
     }
 
     fn lease_view(&self, now: Now) -> LeaseView {
@@ -207,13 +207,13 @@ impl Core {
             contested: self.contested.clone(),
             is_sought: self.is_sought(now.holder),
             apart: self.apart.iter().map(|(node, at)| (*node, Millis::from(now.holder.since(*at)))).collect(),
-            ..self.tenure.view(now.holder)
+            ..self.own_session.view(now.holder)
         }
     }
 
     /// Reports when heavy clock slewing, which shortens deadlines, begins or ends (rule 2). `status` shows the current
     /// value.
-    fn skewed(&mut self, ppm: Option<i32>, now: Now) {
+    fn update_skew(&mut self, ppm: Option<i32>, now: Now) {
         let before = std::mem::replace(&mut self.skew_ppm, ppm);
         match (before, ppm) {
             (None, Some(ppm)) => self.out.note(
@@ -228,13 +228,13 @@ impl Core {
             (None, None) | (Some(_), Some(_)) => {}
         }
         if before.is_some() != ppm.is_some() {
-            self.tell_lease(now);
+            self.report_lease(now);
         }
     }
 
-    fn tell_lease(&mut self, now: Now) {
+    fn report_lease(&mut self, now: Now) {
         let view = self.lease_view(now);
-        self.view_at = now.holder + limits::LEASE_VIEW_EVERY;
+        self.next_report_at = now.holder + limits::LEASE_VIEW_EVERY;
         self.out.tell(FromKeeper::Lease(view));
     }
 }

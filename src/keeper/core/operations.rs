@@ -114,7 +114,7 @@ impl Core {
         if let Some(why) = self.why_no_starts() {
             return Err(why);
         }
-        let held = self.tenure.held().ok_or("this node holds no lease")?;
+        let held = self.own_session.held().ok_or("this node holds no lease")?;
         if held != place.session {
             return Err("the package was assigned to this node under a lease that the node no longer holds".to_owned());
         }
@@ -135,7 +135,7 @@ impl Core {
             return OperationOutcome::Refused { why };
         }
         self.tokens.release(package, token);
-        self.holdings.leased.forget(package);
+        self.holdings.leased.discard_exits(package);
         OperationOutcome::Ok
     }
 

@@ -23,7 +23,7 @@ pub struct Program {
     /// Operations waiting for the stop.
     stops: Vec<Waiter>,
     /// Why the program is terminating, unless it exited or the agent stopped it.
-    fate: Option<Fate>,
+    stop_cause: Option<StopCause>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ enum Phase {
         pid: i32,
     },
     /// The main process was sent the stop signal. The leash is killed at `kill_at`.
-    Asked {
+    Signalled {
         pid: i32,
         kill_at: HolderTime,
         /// The stop timeout.
@@ -44,13 +44,13 @@ enum Phase {
         pid: i32,
     },
     /// Gone, but the exit has not been reported to an agent.
-    Untold {
+    Unreported {
         pid: i32,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Fate {
+enum StopCause {
     /// The start failed.
     Failed(String),
     /// The program is no longer permitted to run.
@@ -59,7 +59,7 @@ enum Fate {
 
 /// The origin of a stop request.
 #[derive(Clone, Copy, Debug)]
-pub enum Asker<'a> {
+pub enum Requester<'a> {
     /// The agent, which waits for the outcome.
     Agent(Waiter),
     /// The keeper itself.
@@ -93,21 +93,21 @@ impl Program {
             left_others: false,
             starts: vec![waiter],
             stops: Vec::new(),
-            fate: None,
+            stop_cause: None,
         }
     }
 
     /// Restores a running program after an in-place upgrade.
     pub fn resume(pid: i32) -> Self {
         let (starts, stops) = (Vec::new(), Vec::new());
-        Self { phase: Phase::Up { pid }, exit: None, left_others: false, starts, stops, fate: None }
+        Self { phase: Phase::Up { pid }, exit: None, left_others: false, starts, stops, stop_cause: None }
     }
 
     /// The main PID, if the program is running and has not been asked to stop.
-    pub fn up(&self) -> Option<i32> {
+    pub fn snapshot(&self) -> Option<i32> {
         match self.phase {
             Phase::Up { pid } => Some(pid),
-            Phase::Starting | Phase::Asked { .. } | Phase::Dying { .. } | Phase::Untold { .. } => None,
+            Phase::Starting | Phase::Signalled { .. } | Phase::Dying { .. } | Phase::Unreported { .. } => None,
         }
     }
 
@@ -120,7 +120,7 @@ impl Program {
             }
             Phase::Starting => Some(refused("too many operations are waiting for this resource to start")),
             Phase::Up { pid } => Some(OperationOutcome::Started { pid }),
-            Phase::Asked { .. } | Phase::Dying { .. } | Phase::Untold { .. } => {
+            Phase::Signalled { .. } | Phase::Dying { .. } | Phase::Unreported { .. } => {
                 let why = "the resource's previous processes have not exited yet; retry when they have";
                 Some(OperationOutcome::Failed { why: why.to_owned() })
             }
@@ -138,30 +138,30 @@ impl Program {
         place: &Place,
         signal: i32,
         grace: Millis,
-        asker: Asker,
+        requester: Requester,
         now: HolderTime,
         out: &mut Outbox,
     ) -> Option<OperationOutcome> {
-        match asker {
-            Asker::Agent(_) if self.stops.len() >= WAITERS_MAX => {
+        match requester {
+            Requester::Agent(_) if self.stops.len() >= WAITERS_MAX => {
                 return Some(refused("too many operations are waiting for this resource to stop"));
             }
-            Asker::Agent(waiter) => self.stops.push(waiter),
-            Asker::Keeper { why } => {
-                self.fate.get_or_insert(Fate::Lapsed(why.to_owned()));
+            Requester::Agent(waiter) => self.stops.push(waiter),
+            Requester::Keeper { why } => {
+                self.stop_cause.get_or_insert(StopCause::Lapsed(why.to_owned()));
             }
         }
         match self.phase {
             Phase::Up { pid } => {
                 out.push(Effect::Signal { place: place.clone(), signal });
-                self.phase = Phase::Asked { pid, kill_at: now + grace.duration(), within: grace };
+                self.phase = Phase::Signalled { pid, kill_at: now + grace.duration(), within: grace };
             }
             // There is no main process to signal yet.
             Phase::Starting => self.kill(place, out),
-            Phase::Asked { pid, kill_at, .. } if now + grace.duration() < kill_at => {
-                self.phase = Phase::Asked { pid, kill_at: now + grace.duration(), within: grace };
+            Phase::Signalled { pid, kill_at, .. } if now + grace.duration() < kill_at => {
+                self.phase = Phase::Signalled { pid, kill_at: now + grace.duration(), within: grace };
             }
-            Phase::Asked { .. } | Phase::Dying { .. } | Phase::Untold { .. } => {}
+            Phase::Signalled { .. } | Phase::Dying { .. } | Phase::Unreported { .. } => {}
         }
         None
     }
@@ -171,8 +171,8 @@ impl Program {
         if self.is_gone() {
             return;
         }
-        if self.exit.is_none() && self.fate.is_none() {
-            self.fate = Some(Fate::Lapsed(why.to_owned()));
+        if self.exit.is_none() && self.stop_cause.is_none() {
+            self.stop_cause = Some(StopCause::Lapsed(why.to_owned()));
         }
         self.kill(place, out);
     }
@@ -187,11 +187,11 @@ impl Program {
                 }
                 // Killed while it started.
                 Phase::Dying { .. } => self.phase = Phase::Dying { pid },
-                Phase::Up { .. } | Phase::Asked { .. } | Phase::Untold { .. } => {}
+                Phase::Up { .. } | Phase::Signalled { .. } | Phase::Unreported { .. } => {}
             },
             ProgramEvent::Failed { why } => {
                 let starts = self.phase == Phase::Starting;
-                self.fate.get_or_insert(if starts { Fate::Failed(why) } else { Fate::Lapsed(why) });
+                self.stop_cause.get_or_insert(if starts { StopCause::Failed(why) } else { StopCause::Lapsed(why) });
                 self.kill(place, out);
             }
             ProgramEvent::Exited { exit, left_others } => {
@@ -205,7 +205,7 @@ impl Program {
 
     fn kill(&mut self, place: &Place, out: &mut Outbox) {
         let pid = self.pid();
-        if !matches!(self.phase, Phase::Dying { .. } | Phase::Untold { .. }) {
+        if !matches!(self.phase, Phase::Dying { .. } | Phase::Unreported { .. }) {
             self.phase = Phase::Dying { pid };
             out.push(Effect::Kill { place: place.clone() });
         }
@@ -219,10 +219,10 @@ impl Program {
         let answered = starts.iter().chain(&stops).any(|waiter| out.is_current(*waiter));
         out.answer_all(starts, &self.start_failure());
         out.answer_all(stops, &OperationOutcome::Ok);
-        match (self.fate.take(), self.exit) {
+        match (self.stop_cause.take(), self.exit) {
             _ if answered => End::Answered,
-            (Some(Fate::Failed(_)), _) => End::Answered,
-            (Some(Fate::Lapsed(why)), _) => End::Lapsed(why),
+            (Some(StopCause::Failed(_)), _) => End::Answered,
+            (Some(StopCause::Lapsed(why)), _) => End::Lapsed(why),
             (None, Some(exit)) => End::Exited { exit, left_others: self.left_others },
             (None, None) if by_deadline => End::Lapsed("the node's lease expired".to_owned()),
             (None, None) => End::Exited { exit: Exit::Signal(SIGKILL), left_others: false },
@@ -231,22 +231,22 @@ impl Program {
 
     /// The outcome for starts that are still pending when the program is gone.
     fn start_failure(&self) -> OperationOutcome {
-        match &self.fate {
-            Some(Fate::Failed(why)) => OperationOutcome::Failed { why: why.clone() },
-            Some(Fate::Lapsed(why)) => OperationOutcome::Refused { why: why.clone() },
+        match &self.stop_cause {
+            Some(StopCause::Failed(why)) => OperationOutcome::Failed { why: why.clone() },
+            Some(StopCause::Lapsed(why)) => OperationOutcome::Refused { why: why.clone() },
             None => OperationOutcome::Failed { why: "the program was terminated while it was starting".to_owned() },
         }
     }
 
     /// Retains the exit status for the next agent.
-    pub fn leave_untold(&mut self, exit: Exit) {
+    pub fn keep_unreported(&mut self, exit: Exit) {
         self.exit = Some(exit);
-        self.phase = Phase::Untold { pid: self.pid() };
+        self.phase = Phase::Unreported { pid: self.pid() };
     }
 
     /// Kills the program if its stop timeout has expired.
     pub fn tick(&mut self, place: &Place, now: HolderTime, out: &mut Outbox) {
-        let Phase::Asked { kill_at, within, .. } = self.phase else { return };
+        let Phase::Signalled { kill_at, within, .. } = self.phase else { return };
         if kill_at <= now {
             // A zero timeout is a deliberate kill and needs no warning.
             if within > Millis(0) {
@@ -257,21 +257,21 @@ impl Program {
     }
 
     pub(super) fn stop_grace(&self) -> Option<Millis> {
-        let Phase::Asked { within, .. } = self.phase else { return None };
+        let Phase::Signalled { within, .. } = self.phase else { return None };
         Some(within)
     }
 
     /// When [`Self::tick`] is next due.
     pub fn wake(&self) -> Option<HolderTime> {
         match self.phase {
-            Phase::Asked { kill_at, .. } => Some(kill_at),
-            Phase::Starting | Phase::Up { .. } | Phase::Dying { .. } | Phase::Untold { .. } => None,
+            Phase::Signalled { kill_at, .. } => Some(kill_at),
+            Phase::Starting | Phase::Up { .. } | Phase::Dying { .. } | Phase::Unreported { .. } => None,
         }
     }
 
     /// Whether only an unreported exit status remains.
     pub fn is_gone(&self) -> bool {
-        matches!(self.phase, Phase::Untold { .. })
+        matches!(self.phase, Phase::Unreported { .. })
     }
 
     /// Whether the program has been neither asked to stop nor killed.
@@ -285,19 +285,19 @@ impl Program {
 
     /// Whether the leash is still subject to the deadline.
     pub fn is_armed(&self) -> bool {
-        matches!(self.phase, Phase::Starting | Phase::Up { .. } | Phase::Asked { .. })
+        matches!(self.phase, Phase::Starting | Phase::Up { .. } | Phase::Signalled { .. })
     }
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it.
-    pub fn shown(&self) -> Option<RunningKind> {
+    pub fn running_kind(&self) -> Option<RunningKind> {
         let exited = self.exit.filter(|_| self.is_gone());
         (self.phase != Phase::Starting).then_some(RunningKind::Program { pid: self.pid(), exited })
     }
 
     fn pid(&self) -> i32 {
         match self.phase {
-            Phase::Up { pid } | Phase::Asked { pid, .. } | Phase::Dying { pid } | Phase::Untold { pid } => pid,
+            Phase::Up { pid } | Phase::Signalled { pid, .. } | Phase::Dying { pid } | Phase::Unreported { pid } => pid,
             Phase::Starting => NO_PID,
         }
     }

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::due::Leaving;
 use super::holdings::Holdings;
+use super::own_session::OwnSession;
 use super::runs::Runs;
-use super::tenure::Tenure;
 use super::tokens::Tokens;
 use super::voter::Voter;
 use super::{Core, Now, Settings};
@@ -87,9 +87,9 @@ impl Core {
     pub fn is_settled(&self) -> bool {
         self.leaving == Leaving::No
             && self.agent.retired.is_none()
-            && !self.tenure.is_ending()
-            && self.holdings.leased.up().is_some()
-            && self.holdings.unleased.up().is_some()
+            && !self.own_session.is_ending()
+            && self.holdings.leased.snapshot().is_some()
+            && self.holdings.unleased.snapshot().is_some()
     }
 
     /// Returns `None` unless the core is configured, settled and running no commands.
@@ -97,15 +97,15 @@ impl Core {
         if !self.is_settled() || !self.runs.is_empty() {
             return None;
         }
-        let mut up = self.holdings.leased.up()?;
-        up.append(&mut self.holdings.unleased.up()?);
+        let mut up = self.holdings.leased.snapshot()?;
+        up.append(&mut self.holdings.unleased.snapshot()?);
         Some(Snapshot {
             nonce: self.settings.nonce,
             configuration: self.configuration.clone()?,
             knowledge: self.knowledge.clone(),
-            session: self.tenure.held_session(),
-            extension: Some(self.tenure.extension()).filter(|extension| extension.order.is_some()),
-            ended: self.tenure.ended(),
+            session: self.own_session.held_session(),
+            extension: Some(self.own_session.extension()).filter(|extension| extension.order.is_some()),
+            ended: self.own_session.ended(),
             voter: self.voter.clone(),
             released: self.tokens.released().clone(),
             largest: self.tokens.largest().clone(),
@@ -132,7 +132,7 @@ impl Core {
         let renew_every = configuration.profile.renew_every();
         let (leased, unleased) = up.into_iter().partition(|item: &UpItem| item.place.is_leased());
         let mut core = Self {
-            tenure: Tenure::resume(session, extension.unwrap_or_default(), ended, renew_every, now.holder),
+            own_session: OwnSession::resume(session, extension.unwrap_or_default(), ended, renew_every, now.holder),
             tokens: Tokens::resume(released, largest),
             holdings: Holdings::resume(leased, unleased),
             runs: Runs::after(last_run),

@@ -8,7 +8,7 @@ use super::address::ItemState;
 use super::limits::{STUCK_RETRY, WAITERS_MAX};
 use super::outbox::Outbox;
 use super::ports::{Effect, StorageEvent};
-use super::program::Asker;
+use super::program::Requester;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
 use crate::keeper::storage::Task;
@@ -24,11 +24,11 @@ pub struct Storage {
     /// Operations waiting for the stop.
     stops: Vec<Waiter>,
     /// When `stops` are answered with a timeout.
-    patience: Option<HolderTime>,
+    stop_timeout_at: Option<HolderTime>,
     /// Why the storage is stopping without a request from the agent.
-    fate: Option<Fate>,
+    stop_cause: Option<StopCause>,
     /// The last stop error, kept so that the retries (one per second) do not log it again.
-    said: Option<String>,
+    last_error: Option<String>,
     /// The queued writes of a network mount have been discarded.
     is_aborted: bool,
 }
@@ -40,7 +40,7 @@ enum Phase {
     Killed,
     Up,
     /// To be released once its dependents are gone.
-    Doomed,
+    AwaitingDependents,
     Stopping,
     /// The release failed and will be retried.
     Stuck {
@@ -49,7 +49,7 @@ enum Phase {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Fate {
+enum StopCause {
     /// The start failed.
     Failed(String),
     /// The node may no longer use the storage.
@@ -65,9 +65,9 @@ impl Storage {
             phase: Phase::Starting,
             starts: vec![waiter],
             stops: Vec::new(),
-            patience: None,
-            fate: None,
-            said: None,
+            stop_timeout_at: None,
+            stop_cause: None,
+            last_error: None,
             is_aborted: false,
         }
     }
@@ -75,11 +75,20 @@ impl Storage {
     /// Restores active storage after an in-place upgrade.
     pub fn resume(task: Task) -> Self {
         let (starts, stops) = (Vec::new(), Vec::new());
-        Self { task, phase: Phase::Up, starts, stops, patience: None, fate: None, said: None, is_aborted: false }
+        Self {
+            task,
+            phase: Phase::Up,
+            starts,
+            stops,
+            stop_timeout_at: None,
+            stop_cause: None,
+            last_error: None,
+            is_aborted: false,
+        }
     }
 
     /// The task, unless the storage is starting or stopping.
-    pub fn up(&self) -> Option<Task> {
+    pub fn snapshot(&self) -> Option<Task> {
         (self.phase == Phase::Up).then(|| self.task.clone())
     }
 
@@ -94,8 +103,8 @@ impl Storage {
                 self.starts.push(waiter);
                 None
             }
-            Phase::Killed | Phase::Doomed | Phase::Stopping | Phase::Stuck { .. } => {
-                let held_up = self.said.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            Phase::Killed | Phase::AwaitingDependents | Phase::Stopping | Phase::Stuck { .. } => {
+                let held_up = self.last_error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
                 let why = format!(
                     "the storage is still being released{held_up}; it will be started again when that has \
                          finished"
@@ -110,27 +119,27 @@ impl Storage {
         &mut self,
         place: &Place,
         within: Millis,
-        asker: Asker,
+        requester: Requester,
         now: HolderTime,
         out: &mut Outbox,
     ) -> Option<OperationOutcome> {
-        match asker {
-            Asker::Agent(_) if self.stops.len() >= WAITERS_MAX => {
+        match requester {
+            Requester::Agent(_) if self.stops.len() >= WAITERS_MAX => {
                 return Some(OperationOutcome::Refused {
                     why: "too many operations are waiting for this resource to stop".to_owned(),
                 });
             }
-            Asker::Agent(waiter) => {
+            Requester::Agent(waiter) => {
                 self.stops.push(waiter);
-                self.patience.get_or_insert(now + within.duration());
+                self.stop_timeout_at.get_or_insert(now + within.duration());
             }
-            Asker::Keeper { why } => {
-                self.fate.get_or_insert(Fate::Lapsed(why.to_owned()));
+            Requester::Keeper { why } => {
+                self.stop_cause.get_or_insert(StopCause::Lapsed(why.to_owned()));
             }
         }
         match self.phase {
             Phase::Starting => self.kill(place, out),
-            Phase::Up | Phase::Doomed | Phase::Stuck { .. } => self.undo(place, out),
+            Phase::Up | Phase::AwaitingDependents | Phase::Stuck { .. } => self.undo(place, out),
             Phase::Killed | Phase::Stopping => {}
         }
         None
@@ -148,7 +157,7 @@ impl Storage {
 
     /// Records that the node may no longer use the storage. It is released once its dependents are gone.
     pub fn lapse(&mut self, place: &Place, why: &str, out: &mut Outbox) {
-        self.fate.get_or_insert(Fate::Lapsed(why.to_owned()));
+        self.stop_cause.get_or_insert(StopCause::Lapsed(why.to_owned()));
         // Killed programs cannot exit while their writes wait for an unreachable server.
         let is_network = matches!(&self.task, Task::Filesystem(mount) if mount.is_network());
         if is_network && !std::mem::replace(&mut self.is_aborted, true) {
@@ -156,8 +165,8 @@ impl Storage {
         }
         match self.phase {
             Phase::Starting => self.kill(place, out),
-            Phase::Up => self.phase = Phase::Doomed,
-            Phase::Killed | Phase::Doomed | Phase::Stopping | Phase::Stuck { .. } => {}
+            Phase::Up => self.phase = Phase::AwaitingDependents,
+            Phase::Killed | Phase::AwaitingDependents | Phase::Stopping | Phase::Stuck { .. } => {}
         }
     }
 
@@ -165,8 +174,8 @@ impl Storage {
     pub fn lose(&mut self, why: &str) -> bool {
         let was_up = self.phase == Phase::Up;
         if was_up {
-            self.fate = Some(Fate::Lost(why.to_owned()));
-            self.phase = Phase::Doomed;
+            self.stop_cause = Some(StopCause::Lost(why.to_owned()));
+            self.phase = Phase::AwaitingDependents;
         }
         was_up
     }
@@ -179,21 +188,21 @@ impl Storage {
                 out.answer_all(std::mem::take(&mut self.starts), &OperationOutcome::Ok);
             }
             (StorageEvent::Failed { why }, Phase::Starting) => {
-                self.fate.get_or_insert(Fate::Failed(why));
+                self.stop_cause.get_or_insert(StopCause::Failed(why));
                 self.undo(place, out);
             }
             // The helper may or may not have finished before it was killed.
             (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Killed) => self.undo(place, out),
             (StorageEvent::Unbegun { why }, Phase::Starting | Phase::Killed) => {
-                self.fate.get_or_insert(Fate::Failed(why));
+                self.stop_cause.get_or_insert(StopCause::Failed(why));
                 return self.down(out);
             }
             (StorageEvent::Down, Phase::Stopping) => return self.down(out),
             (StorageEvent::Stuck { why }, Phase::Stopping) => {
                 self.phase = Phase::Stuck { retry_at: now + STUCK_RETRY };
-                self.patience = None;
-                let news = self.said.replace(why.clone()).as_ref() != Some(&why);
-                if news && matches!(self.fate, Some(Fate::Lapsed(_) | Fate::Lost(_))) {
+                self.stop_timeout_at = None;
+                let changed = self.last_error.replace(why.clone()).as_ref() != Some(&why);
+                if changed && matches!(self.stop_cause, Some(StopCause::Lapsed(_) | StopCause::Lost(_))) {
                     out.note(Some(&place.package), format!("{}: {why}", place.resource));
                 }
                 let failed = self.start_failure(&format!("; cleanup also failed: {why}"));
@@ -202,13 +211,16 @@ impl Storage {
             }
             // `lose` handles losses. The other combinations match no operation in progress.
             (StorageEvent::Lost { .. }, _) => {}
-            (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Up | Phase::Doomed)
+            (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Up | Phase::AwaitingDependents)
             | (StorageEvent::Up | StorageEvent::Failed { .. }, Phase::Stopping | Phase::Stuck { .. })
-            | (StorageEvent::Unbegun { .. }, Phase::Up | Phase::Doomed | Phase::Stopping | Phase::Stuck { .. })
+            | (
+                StorageEvent::Unbegun { .. },
+                Phase::Up | Phase::AwaitingDependents | Phase::Stopping | Phase::Stuck { .. },
+            )
             | (StorageEvent::Down | StorageEvent::Stuck { .. }, Phase::Starting | Phase::Killed | Phase::Up)
-            | (StorageEvent::Down | StorageEvent::Stuck { .. }, Phase::Doomed | Phase::Stuck { .. }) => {}
+            | (StorageEvent::Down | StorageEvent::Stuck { .. }, Phase::AwaitingDependents | Phase::Stuck { .. }) => {}
         }
-        ItemState::Here
+        ItemState::Present
     }
 
     fn down(&mut self, out: &mut Outbox) -> ItemState {
@@ -217,18 +229,20 @@ impl Storage {
         let failed = self.start_failure("");
         out.answer_all(std::mem::take(&mut self.starts), &failed);
         out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Ok);
-        match self.fate.take() {
+        match self.stop_cause.take() {
             _ if answered => ItemState::Gone,
-            Some(Fate::Lost(_)) => ItemState::Gone,
-            Some(Fate::Failed(why) | Fate::Lapsed(why)) => ItemState::Lapsed(why),
+            Some(StopCause::Lost(_)) => ItemState::Gone,
+            Some(StopCause::Failed(why) | StopCause::Lapsed(why)) => ItemState::Lapsed(why),
             None => ItemState::Lapsed("the storage was released".to_owned()),
         }
     }
 
     fn start_failure(&self, left: &str) -> OperationOutcome {
-        match &self.fate {
-            Some(Fate::Failed(why)) => OperationOutcome::Failed { why: format!("{why}{left}") },
-            Some(Fate::Lapsed(why) | Fate::Lost(why)) => OperationOutcome::Refused { why: format!("{why}{left}") },
+        match &self.stop_cause {
+            Some(StopCause::Failed(why)) => OperationOutcome::Failed { why: format!("{why}{left}") },
+            Some(StopCause::Lapsed(why) | StopCause::Lost(why)) => {
+                OperationOutcome::Refused { why: format!("{why}{left}") }
+            }
             None => OperationOutcome::Failed { why: format!("the storage was stopped while it was starting{left}") },
         }
     }
@@ -236,12 +250,17 @@ impl Storage {
     /// Runs expired timers. `nothing_on_top` means that the package's later resources, except addresses, are gone.
     pub fn tick(&mut self, place: &Place, nothing_on_top: bool, now: HolderTime, out: &mut Outbox) {
         match self.phase {
-            Phase::Doomed if nothing_on_top => self.undo(place, out),
+            Phase::AwaitingDependents if nothing_on_top => self.undo(place, out),
             Phase::Stuck { retry_at } if retry_at <= now => self.undo(place, out),
-            Phase::Starting | Phase::Killed | Phase::Up | Phase::Doomed | Phase::Stopping | Phase::Stuck { .. } => {}
+            Phase::Starting
+            | Phase::Killed
+            | Phase::Up
+            | Phase::AwaitingDependents
+            | Phase::Stopping
+            | Phase::Stuck { .. } => {}
         }
-        if self.patience.is_some_and(|until| until <= now) {
-            self.patience = None;
+        if self.stop_timeout_at.is_some_and(|until| until <= now) {
+            self.stop_timeout_at = None;
             let why = "the storage has not stopped yet: a system call is blocked. Nothing is released; check the kernel \
                  log (dmesg) for an unresponsive device";
             out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why: why.to_owned() });
@@ -252,9 +271,9 @@ impl Storage {
     pub fn wake(&self) -> Option<HolderTime> {
         let retry = match self.phase {
             Phase::Stuck { retry_at } => Some(retry_at),
-            Phase::Starting | Phase::Killed | Phase::Up | Phase::Doomed | Phase::Stopping => None,
+            Phase::Starting | Phase::Killed | Phase::Up | Phase::AwaitingDependents | Phase::Stopping => None,
         };
-        retry.into_iter().chain(self.patience).min()
+        retry.into_iter().chain(self.stop_timeout_at).min()
     }
 
     /// Whether a helper is subject to the lease deadline.
@@ -263,8 +282,8 @@ impl Storage {
     }
 
     /// Whether the storage is to be released once its dependents are gone.
-    pub fn is_doomed(&self) -> bool {
-        self.phase == Phase::Doomed
+    pub fn awaits_dependents(&self) -> bool {
+        self.phase == Phase::AwaitingDependents
     }
 
     /// Whether no release is pending or in progress.
@@ -274,7 +293,7 @@ impl Storage {
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it. Stopping storage is omitted because no program may start on it.
-    pub fn shown(&self) -> Option<RunningKind> {
+    pub fn running_kind(&self) -> Option<RunningKind> {
         (self.phase == Phase::Up).then(|| RunningKind::Storage(self.task.storage()))
     }
 }

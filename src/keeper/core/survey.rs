@@ -12,7 +12,7 @@ use crate::keeper_protocol::OperationOutcome;
 /// The surveys in progress, keyed by the nonce of their queries.
 #[derive(Clone, Debug, Default)]
 pub struct Surveys {
-    under_way: BTreeMap<Nonce, Survey>,
+    in_progress: BTreeMap<Nonce, Survey>,
     last_nonce: u64,
 }
 
@@ -44,7 +44,7 @@ impl Surveys {
     /// Survey nonces count up from the keeper's own nonce, which distinguishes them from those of earlier keeper
     /// processes.
     pub fn new(nonce: Nonce) -> Self {
-        Self { under_way: BTreeMap::new(), last_nonce: nonce.0 }
+        Self { in_progress: BTreeMap::new(), last_nonce: nonce.0 }
     }
 
     /// Begins a survey.
@@ -61,7 +61,7 @@ impl Surveys {
         if nodes.len() > ASKED_MAX {
             return Err(format!("cannot query {} nodes: the limit is {ASKED_MAX}", nodes.len()));
         }
-        if self.under_way.len() >= SURVEYS_MAX {
+        if self.in_progress.len() >= SURVEYS_MAX {
             return Err(format!("{SURVEYS_MAX} queries to other keepers are in progress; retry when one has finished"));
         }
         self.last_nonce = self.last_nonce.wrapping_add(1);
@@ -71,7 +71,7 @@ impl Surveys {
         };
         let waiting = nodes.into_iter().collect();
         let survey = Survey { waiter, waiting, answers, ask_at: now, until: now + SURVEY_WAIT };
-        self.under_way.insert(Nonce(self.last_nonce), survey);
+        self.in_progress.insert(Nonce(self.last_nonce), survey);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Surveys {
     }
 
     fn answer(&mut self, nonce: Nonce, from: NodeId, take: impl FnOnce(&mut Answers) -> bool) {
-        if let Some(survey) = self.under_way.get_mut(&nonce).filter(|s| s.waiting.contains(&from))
+        if let Some(survey) = self.in_progress.get_mut(&nonce).filter(|s| s.waiting.contains(&from))
             && take(&mut survey.answers)
         {
             survey.waiting.remove(&from);
@@ -102,7 +102,7 @@ impl Surveys {
     /// The queries to send now.
     pub fn due(&mut self, now: VoterTime) -> Vec<(NodeId, Message)> {
         let mut questions = Vec::new();
-        for (nonce, survey) in self.under_way.iter_mut().filter(|(_, s)| s.ask_at <= now) {
+        for (nonce, survey) in self.in_progress.iter_mut().filter(|(_, s)| s.ask_at <= now) {
             survey.ask_at = now + SURVEY_REPEAT;
             let question = match survey.answers {
                 Answers::Reached(_) => Message::Ping { nonce: *nonce },
@@ -115,13 +115,13 @@ impl Surveys {
 
     /// Removes the surveys that are complete or have timed out, and returns their results.
     pub fn ended(&mut self, now: VoterTime) -> Vec<(Waiter, OperationOutcome)> {
-        let over = self.under_way.extract_if(.., |_, s| s.waiting.is_empty() || s.until <= now);
+        let over = self.in_progress.extract_if(.., |_, s| s.waiting.is_empty() || s.until <= now);
         over.map(|(_, survey)| (survey.waiter, survey.answers.into())).collect()
     }
 
     /// When the next retransmission or timeout is due.
     pub fn wake(&self) -> Option<VoterTime> {
-        self.under_way.values().map(|s| s.ask_at.min(s.until)).min()
+        self.in_progress.values().map(|s| s.ask_at.min(s.until)).min()
     }
 }
 
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_strangers_of_the_wrong_kind_and_under_unknown_nonces_are_ignored() {
+    fn unrequested_and_mismatched_replies_are_ignored() {
         let mut s = Surveys::new(Nonce(10));
         s.begin(Subject::Reach, WAITER, vec![NodeId(1)], at(0)).unwrap();
         s.pong(Nonce(11), NodeId(9), true);

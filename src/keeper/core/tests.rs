@@ -1,11 +1,11 @@
 //! Tests of the core in virtual time. The core is node 1 of three, and the test plays the other voters.
 
 mod any_order;
-mod crowds;
-mod ends;
 mod keep_running;
 mod lease;
 mod programs;
+mod shutdown;
+mod start_queue;
 mod storages;
 mod tokens;
 mod upgrades;

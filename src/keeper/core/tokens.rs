@@ -16,7 +16,7 @@ pub struct Tokens {
 
 impl Tokens {
     /// An empty record that enforces `rules`.
-    pub fn under(rules: Rules) -> Self {
+    pub fn new(rules: Rules) -> Self {
         Self { rules, ..Self::default() }
     }
 

@@ -66,24 +66,24 @@ impl Watchdog {
     }
 
     /// The minimum timeout.
-    fn least(&self) -> Option<Millis> {
+    fn min_timeout(&self) -> Option<Millis> {
         self.ttl.map(|ttl| Millis(ttl.0 * u64::from(WATCHDOG_TTLS)))
     }
 
     /// A stall that the lease survives must not reset the machine. A default timeout that is too short is therefore
     /// extended at the next pet; an explicit one disables the watchdog.
     fn check_length(&mut self, now: HolderTime, out: &mut Outbox) {
-        let Some(least) = self.least() else { return };
+        let Some(min_timeout) = self.min_timeout() else { return };
         let Stage::Armed { timeout, is_chosen, pet_at } = &mut self.stage else { return };
-        if *timeout >= least {
+        if *timeout >= min_timeout {
             return;
         }
         if !*is_chosen {
             *pet_at = now;
         } else {
             let why = format!(
-                "the watchdog timeout of {timeout} is shorter than {least} ({WATCHDOG_TTLS} times the lease \
-                 duration); set watchdog_timeout = \"{least}\" or more"
+                "the watchdog timeout of {timeout} is shorter than {min_timeout} ({WATCHDOG_TTLS} times the lease \
+                 duration); set watchdog_timeout = \"{min_timeout}\" or more"
             );
             out.push(Effect::Watchdog(WatchdogOrder::Disarm));
             out.note(None, format!("{why}. The watchdog is disarmed, and this node continues without it"));
@@ -98,10 +98,10 @@ impl Watchdog {
 
     /// Pets the watchdog when due, unless the resources described by `left` have outlived the grace period. Returns
     /// whether the reported state changed.
-    fn mind(&mut self, left: Option<String>, now: HolderTime, out: &mut Outbox) -> bool {
+    fn tick(&mut self, left: Option<String>, now: HolderTime, out: &mut Outbox) -> bool {
         self.overdue = left.as_ref().map(|_| self.overdue.unwrap_or(now));
         let starve = left.filter(|_| self.starves_at().is_some_and(|at| at <= now));
-        let least = self.least();
+        let min_timeout = self.min_timeout();
         match (&mut self.stage, starve) {
             (Stage::Armed { timeout, is_chosen, .. }, Some(left)) => {
                 let (timeout, is_chosen, grace) = (*timeout, *is_chosen, Millis::from(WATCHDOG_GRACE));
@@ -120,16 +120,16 @@ impl Watchdog {
                 out.note(None, "the remaining resources have stopped; resuming watchdog keepalives".to_owned());
                 out.push(Effect::Watchdog(WatchdogOrder::Pet));
                 let (timeout, is_chosen) = (*timeout, *is_chosen);
-                self.stage = Stage::Armed { timeout, is_chosen, pet_at: now + every(timeout) };
+                self.stage = Stage::Armed { timeout, is_chosen, pet_at: now + pet_interval(timeout) };
                 true
             }
             (Stage::Armed { timeout, is_chosen, pet_at }, None) => {
                 if *pet_at <= now {
                     // Repeated until it is confirmed, because a busy watchdog thread drops orders.
-                    let longer = least.filter(|least| !*is_chosen && *timeout < *least);
+                    let longer = min_timeout.filter(|min_timeout| !*is_chosen && *timeout < *min_timeout);
                     let order = longer.map_or(WatchdogOrder::Pet, |timeout| WatchdogOrder::Stretch { timeout });
                     out.push(Effect::Watchdog(order));
-                    *pet_at = now + every(*timeout);
+                    *pet_at = now + pet_interval(*timeout);
                 }
                 false
             }
@@ -141,7 +141,7 @@ impl Watchdog {
         self.overdue.map(|since| since + WATCHDOG_GRACE)
     }
 
-    /// When [`Self::mind`] is next due.
+    /// When [`Self::tick`] is next due.
     pub(super) fn wake(&self) -> Option<HolderTime> {
         match &self.stage {
             Stage::Armed { pet_at, .. } => Some(self.starves_at().map_or(*pet_at, |at| at.min(*pet_at))),
@@ -168,14 +168,14 @@ impl Watchdog {
     }
 }
 
-fn every(timeout: Millis) -> Duration {
+fn pet_interval(timeout: Millis) -> Duration {
     timeout.duration() / PETS_PER_TIMEOUT
 }
 
 impl Core {
     pub(super) fn watchdog_event(&mut self, event: WatchdogEvent, now: Now) {
         self.watchdog.event(event, now.holder, &mut self.out);
-        self.tell_lease(now);
+        self.report_lease(now);
     }
 
     pub(super) fn watchdog_ttl(&mut self, ttl: Millis, now: Now) {
@@ -183,10 +183,10 @@ impl Core {
     }
 
     /// Only the resources of a session that has ended can starve the watchdog.
-    pub(super) fn mind_watchdog(&mut self, now: Now) {
-        let left = self.tenure.is_ending().then(|| self.holdings.leased.left()).flatten();
-        if self.watchdog.mind(left, now.holder, &mut self.out) {
-            self.tell_lease(now);
+    pub(super) fn poll_watchdog(&mut self, now: Now) {
+        let left = self.own_session.is_ending().then(|| self.holdings.leased.describe_active()).flatten();
+        if self.watchdog.tick(left, now.holder, &mut self.out) {
+            self.report_lease(now);
         }
     }
 }

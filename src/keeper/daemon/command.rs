@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use clap::error::ErrorKind as Wrong;
+use clap::error::ErrorKind as ClapErrorKind;
 use tracing_subscriber::EnvFilter;
 
 use super::log::Lines;
@@ -60,7 +60,7 @@ struct Arguments {
 
 impl Arguments {
     /// Loads the configuration file and applies the command-line overrides.
-    fn settle(self) -> Result<(Options, String), String> {
+    fn resolve(self) -> Result<(Options, String), String> {
         let places = Places::under(self.root.as_deref());
         // The systemd unit names the default file, which is optional. A failed in-place upgrade would stop all resources.
         let is_optional = self.config == Some(places.config_file()) || self.resume.is_some();
@@ -107,14 +107,14 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
         Err(e) => {
             // A failure to print cannot be reported anywhere.
             let _ = e.print();
-            let asked = matches!(e.kind(), Wrong::DisplayHelp | Wrong::DisplayVersion);
+            let asked = matches!(e.kind(), ClapErrorKind::DisplayHelp | ClapErrorKind::DisplayVersion);
             return if asked { ExitCode::SUCCESS } else { ExitCode::from(EXIT_USAGE) };
         }
     };
     if let Some(format) = arguments.can_resume {
         return if format == FORMAT { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
-    match arguments.settle() {
+    match arguments.resolve() {
         Ok((options, log)) => serve(&options, &log),
         Err(why) => {
             eprintln!("pkgctl keeper: {why}");
@@ -144,21 +144,21 @@ pub fn serve(options: &Options, log: &str) -> ExitCode {
 mod tests {
     use super::*;
 
-    fn settled(arguments: &[&str]) -> Result<(Options, String), String> {
-        Arguments::try_parse_from(std::iter::once(&"pkgctl keeper").chain(arguments)).unwrap().settle()
+    fn resolved(arguments: &[&str]) -> Result<(Options, String), String> {
+        Arguments::try_parse_from(std::iter::once(&"pkgctl keeper").chain(arguments)).unwrap().resolve()
     }
 
     #[test]
-    fn what_options_do_not_say_the_configuration_does() {
+    fn options_override_the_configuration_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("agent.toml");
         std::fs::write(&file, "agent_grace = \"20s\"\nwatchdog = \"/dev/watchdog1\"\nlog = \"debug\"\n").unwrap();
         let file = file.to_str().unwrap();
-        let (options, log) = settled(&["--config", file, "--watchdog-timeout", "30s"]).unwrap();
+        let (options, log) = resolved(&["--config", file, "--watchdog-timeout", "30s"]).unwrap();
         let watchdog = WatchdogOptions { path: "/dev/watchdog1".into(), timeout: Some(Millis::from_secs(30)) };
         assert_eq!(options.watchdog, Some(watchdog));
         assert_eq!((Millis::from(options.agent_grace), log.as_str()), (Millis::from_secs(20), "debug"));
-        let (options, _) = settled(&["--config", file, "--watchdog", "/dev/watchdog", "--agent-grace", "7s"]).unwrap();
+        let (options, _) = resolved(&["--config", file, "--watchdog", "/dev/watchdog", "--agent-grace", "7s"]).unwrap();
         assert_eq!(options.watchdog.unwrap().path, PathBuf::from("/dev/watchdog"));
         assert_eq!(Millis::from(options.agent_grace), Millis::from_secs(7));
     }
@@ -167,13 +167,13 @@ mod tests {
     fn only_the_default_file_may_be_missing_and_all_errors_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("agent.toml");
-        assert!(settled(&["--config", file.to_str().unwrap()]).unwrap_err().contains("cannot read"));
-        settled(&["--config", file.to_str().unwrap(), "--resume", "9"]).unwrap();
+        assert!(resolved(&["--config", file.to_str().unwrap()]).unwrap_err().contains("cannot read"));
+        resolved(&["--config", file.to_str().unwrap(), "--resume", "9"]).unwrap();
         let root = dir.path().to_str().unwrap();
-        let (options, log) = settled(&["--root", root, "--config", &format!("{root}/etc/pkgctl/agent.toml")]).unwrap();
+        let (options, log) = resolved(&["--root", root, "--config", &format!("{root}/etc/pkgctl/agent.toml")]).unwrap();
         assert_eq!((options.watchdog, log.as_str()), (None, "info"));
         std::fs::write(&file, "watchdog = 1\nlog = \"loud\"\n").unwrap();
-        let why = settled(&["--config", file.to_str().unwrap()]).unwrap_err();
+        let why = resolved(&["--config", file.to_str().unwrap()]).unwrap_err();
         assert!(why.contains("agent.toml:1") && why.contains("agent.toml:2"), "{why}");
     }
 

@@ -66,7 +66,7 @@ impl Inits {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn left(&self) -> Result<Vec<Process>, KeeperError> {
+    pub fn survivors(&self) -> Result<Vec<Process>, KeeperError> {
         let entries = fs::read_dir(&self.dir).map_err(file("read the directory", &self.dir))?;
         let mut left = Vec::new();
         for entry in entries.flatten() {
@@ -111,26 +111,26 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_still_runs_is_found_by_the_next_life_and_one_that_has_ended_is_not() {
+    fn the_next_keeper_finds_only_running_processes() {
         let dir = tempfile::tempdir().unwrap();
         let (mut one, process) = child();
         let entry = Inits::open(dir.path()).unwrap().add(process.as_fd()).unwrap();
         let next = Inits::open(dir.path()).unwrap();
-        assert_eq!(next.left().unwrap().len(), 1);
+        assert_eq!(next.survivors().unwrap().len(), 1);
         one.kill().unwrap();
         one.wait().unwrap();
-        assert_eq!(next.left().unwrap().len(), 0);
+        assert_eq!(next.survivors().unwrap().len(), 0);
         assert!(!entry.0.exists(), "it is struck off");
     }
 
     #[test]
-    fn a_number_used_again_by_another_process_is_not_taken_for_the_recorded_one() {
+    fn a_reused_pid_does_not_match_the_record() {
         let dir = tempfile::tempdir().unwrap();
         let (mut one, _process) = child();
         let inits = Inits::open(dir.path()).unwrap();
         let other_start = start_time(one.id() as i32).unwrap() + 1;
         fs::write(inits.dir.join(format!("{}-{other_start}", one.id())), "").unwrap();
-        assert_eq!(inits.left().unwrap().len(), 0);
+        assert_eq!(inits.survivors().unwrap().len(), 0);
         one.kill().unwrap();
         one.wait().unwrap();
     }

@@ -16,7 +16,7 @@ type Job<S, D> = Box<dyn FnOnce(&mut S) -> Option<D> + Send>;
 pub struct Jobs<S, D> {
     orders: Sender<Job<S, D>>,
     done: Receiver<D>,
-    bell: Arc<EventFd>,
+    wakeup: Arc<EventFd>,
 }
 
 impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
@@ -26,20 +26,20 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
     /// The thread or its eventfd cannot be created.
     pub fn start(name: &str, mut state: S) -> io::Result<Self> {
         let (orders, to_do) = channel::<Job<S, D>>();
-        let (say, done) = channel();
-        let bell = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
-        let ring = Arc::clone(&bell);
+        let (sender, done) = channel();
+        let wakeup = Arc::new(EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?);
+        let worker_wakeup = Arc::clone(&wakeup);
         Builder::new().name(name.into()).spawn(move || {
             for job in to_do {
                 if let Some(outcome) = job(&mut state) {
                     // Fails only while the process is exiting.
-                    let _ = say.send(outcome);
+                    let _ = sender.send(outcome);
                     // A full counter is readable anyway.
-                    let _ = ring.write(1);
+                    let _ = worker_wakeup.write(1);
                 }
             }
         })?;
-        Ok(Self { orders, done, bell })
+        Ok(Self { orders, done, wakeup })
     }
 
     /// Queues a job. [`Self::next_done`] returns its result, if it has one.
@@ -52,7 +52,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
     pub fn next_done(&self) -> Option<D> {
         self.done.try_recv().ok().or_else(|| {
             // Reset the eventfd before the final check, so that no wakeup is lost.
-            let _ = self.bell.read();
+            let _ = self.wakeup.read();
             self.done.try_recv().ok()
         })
     }
@@ -61,7 +61,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
 impl<S, D> AsFd for Jobs<S, D> {
     /// Readable when a result is available.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.bell.as_fd()
+        self.wakeup.as_fd()
     }
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_are_done_in_order_and_the_one_who_sent_them_waits_for_none() {
+    fn jobs_run_in_order_without_blocking_the_sender() {
         let jobs = Jobs::start("jobs", Vec::new()).unwrap();
         let (go, gate) = channel::<()>();
         jobs.send(move |done: &mut Vec<u32>| {

@@ -23,9 +23,9 @@ use nix::libc;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
 use self::stops::Stops;
-use super::beside::Beside;
 use super::inits::{InitEntry, Inits};
 use super::jobs::Jobs;
+use super::leash_commands::LeashCommands;
 use crate::engine::BootTime;
 use crate::host::clock::boot_now;
 use crate::keeper::core::ProgramEvent;
@@ -45,26 +45,26 @@ const JOBS: u64 = 0;
 const SERVER: u64 = 1;
 
 /// Marks an epoll key as the number of a command, whose output is polled too.
-const BESIDE: u64 = 1 << 63;
+const COMMAND_KEY: u64 = 1 << 63;
 
 /// Reopens a pipe, so that `O_NONBLOCK` does not affect its other writers.
-fn without_waiting(output: &OwnedFd) -> Option<File> {
+fn reopen_nonblocking(output: &OwnedFd) -> Option<File> {
     let path = format!("/proc/self/fd/{}", output.as_raw_fd());
     File::options().write(true).custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC).open(path).ok()
 }
 
 /// A set of leashes that share a fork server and a deadline.
 pub struct Leashes {
-    jobs: Jobs<Ground, Recorded>,
+    jobs: Jobs<WorkerState, Recorded>,
     /// The fork server dies with the thread that started it. That is the main thread, which also survives the exec of
     /// an upgrade.
     server: Option<ForkServer>,
     /// The most recently requested kill deadline.
     armed: Option<BootTime>,
-    asked: BTreeMap<u64, Asked>,
+    pending: BTreeMap<u64, PendingLeash>,
     live: BTreeMap<u64, Live>,
     numbers: BTreeMap<Place, u64>,
-    beside: Beside,
+    commands: LeashCommands,
     stops: Stops,
     /// Leashes in a graceful stop. The exit of the main process is withheld here, because the core would kill the rest.
     stopping: BTreeMap<u64, Option<Exit>>,
@@ -75,7 +75,7 @@ pub struct Leashes {
 }
 
 /// A leash that the fork server has not forked yet.
-struct Asked {
+struct PendingLeash {
     place: Place,
     program: ProgramSpec,
     ends: Ends,
@@ -94,7 +94,7 @@ struct Live {
 }
 
 /// The state of the worker thread.
-struct Ground {
+struct WorkerState {
     inits: Inits,
     outputs: Outputs,
 }
@@ -111,21 +111,21 @@ impl Leashes {
     /// # Errors
     /// A thread or descriptor cannot be created.
     pub fn start(inits: Inits) -> io::Result<Self> {
-        Self::over(Ground { inits, outputs: Outputs::new(Path::new(OWN_EXE)) })
+        Self::with_worker(WorkerState { inits, outputs: Outputs::new(Path::new(OWN_EXE)) })
     }
 
-    fn over(ground: Ground) -> io::Result<Self> {
-        let jobs = Jobs::start("pkgctl-programs", ground)?;
+    fn with_worker(worker: WorkerState) -> io::Result<Self> {
+        let jobs = Jobs::start("pkgctl-programs", worker)?;
         let poll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
         poll.add(&jobs, EpollEvent::new(EpollFlags::EPOLLIN, JOBS))?;
         Ok(Self {
             jobs,
             server: None,
             armed: None,
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             live: BTreeMap::new(),
             numbers: BTreeMap::new(),
-            beside: Beside::default(),
+            commands: LeashCommands::default(),
             stops: Stops::start()?,
             stopping: BTreeMap::new(),
             last_number: SERVER,
@@ -136,7 +136,7 @@ impl Leashes {
     }
 
     pub fn count(&self) -> usize {
-        self.asked.len() + self.live.len()
+        self.pending.len() + self.live.len()
     }
 
     /// Sets the deadline of all current and future leashes. On failure, the old deadline stays in force.
@@ -175,19 +175,22 @@ impl Leashes {
         self.last_number += 1;
         self.numbers.insert(place.clone(), self.last_number);
         let whose = format!("{}/{}", place.package, place.resource);
-        self.asked.insert(self.last_number, Asked { place, program, ends, killed: false });
-        let asked = match &self.server {
+        self.pending.insert(self.last_number, PendingLeash { place, program, ends, killed: false });
+        let pending = match &self.server {
             Some(server) => server.fork(self.last_number, &whose, &leash_end, &init_end).map_err(Errno::desc),
             None => Err("the helper process that starts programs is not running; see the keeper's log"),
         };
-        if let Err(why) = asked {
-            self.give_up(self.last_number, format!("cannot start the resource's supervisor process (leash): {why}"));
+        if let Err(why) = pending {
+            self.fail_pending(
+                self.last_number,
+                format!("cannot start the resource's supervisor process (leash): {why}"),
+            );
         }
     }
 
     /// Reports that a requested leash could not be started.
-    fn give_up(&mut self, number: u64, why: String) {
-        if let Some(Asked { place, .. }) = self.asked.remove(&number) {
+    fn fail_pending(&mut self, number: u64, why: String) {
+        if let Some(PendingLeash { place, .. }) = self.pending.remove(&number) {
             self.numbers.remove(&place);
             self.failed(place, why);
         }
@@ -226,7 +229,7 @@ impl Leashes {
         let begun = match self.numbers.get(place).and_then(|leash| Some((*leash, self.live.get_mut(leash)?))) {
             Some((leash, live)) => {
                 let log = live.log.as_ref();
-                self.beside.begin(number, (leash, &mut live.leash, log), command, (&self.poll, number | BESIDE))
+                self.commands.begin(number, (leash, &mut live.leash, log), command, (&self.poll, number | COMMAND_KEY))
             }
             None => Err("the resource's program has just exited".to_owned()),
         };
@@ -237,7 +240,7 @@ impl Leashes {
 
     /// Kills a command started by [`Self::run`].
     pub fn end_run(&mut self, number: u64) {
-        self.beside.kill(number);
+        self.commands.kill(number);
     }
 
     /// Kills a leash and all its processes.
@@ -246,8 +249,8 @@ impl Leashes {
         if let Some(live) = self.live.get_mut(number) {
             live.leash.kill();
         }
-        if let Some(asked) = self.asked.get_mut(number) {
-            asked.killed = true;
+        if let Some(pending) = self.pending.get_mut(number) {
+            pending.killed = true;
         }
     }
 
@@ -256,35 +259,35 @@ impl Leashes {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
-            match self.ready.pop_front().or_else(|| self.look())? {
+            match self.ready.pop_front().or_else(|| self.poll_ready())? {
                 JOBS => {
                     while let Some(Recorded { number, outcome }) = self.jobs.next_done() {
                         self.recorded(number, outcome);
                     }
                 }
-                SERVER => self.hear_server(),
-                number if number & BESIDE != 0 => self.beside.hear(number & !BESIDE),
-                number => self.hear_leash(number),
+                SERVER => self.handle_server_event(),
+                number if number & COMMAND_KEY != 0 => self.commands.read_output(number & !COMMAND_KEY),
+                number => self.handle_leash_events(number),
             }
         }
     }
 
     /// Polls without blocking. Returns the first ready key and queues the rest.
-    fn look(&mut self) -> Option<u64> {
+    fn poll_ready(&mut self) -> Option<u64> {
         let mut ready = [EpollEvent::empty(); READY_MAX];
         let count = self.poll.wait(&mut ready, EpollTimeout::ZERO).unwrap_or(0);
         self.ready.extend(ready[..count].iter().map(EpollEvent::data));
         self.ready.pop_front()
     }
 
-    fn none_comes(&mut self, why: &str) {
-        let waiting: Vec<u64> = self.asked.keys().copied().collect();
+    fn fail_all_pending(&mut self, why: &str) {
+        let waiting: Vec<u64> = self.pending.keys().copied().collect();
         for number in waiting {
-            self.give_up(number, format!("cannot start the resource's supervisor process (leash): {why}"));
+            self.fail_pending(number, format!("cannot start the resource's supervisor process (leash): {why}"));
         }
     }
 
-    fn hear_server(&mut self) {
+    fn handle_server_event(&mut self) {
         let Some(server) = &self.server else { return };
         match server.next_answer() {
             None => {}
@@ -292,7 +295,7 @@ impl Leashes {
             Some(ForkServerEvent::Ended) => {
                 // Each leash reports its own death. Dropping the server removes it from the poll set.
                 self.server = None;
-                self.none_comes("the helper process that starts programs has exited");
+                self.fail_all_pending("the helper process that starts programs has exited");
                 if !self.is_past_deadline() {
                     tracing::error!(
                         "the helper process that starts programs exited, which killed the programs that it had \
@@ -310,7 +313,7 @@ impl Leashes {
     }
 
     fn forked(&mut self, number: u64, process: Result<crate::host::process::Process, Errno>) {
-        let Some(Asked { place, program, ends, killed, .. }) = self.asked.remove(&number) else { return };
+        let Some(PendingLeash { place, program, ends, killed, .. }) = self.pending.remove(&number) else { return };
         let leash = match process {
             Ok(process) => Leash::over(process, ends, self.armed.unwrap_or_default()).map_err(|why| why.to_string()),
             Err(errno) => Err(format!("cannot start the resource's supervisor process (leash): {}", errno.desc())),
@@ -337,38 +340,38 @@ impl Leashes {
         }
     }
 
-    fn hear_leash(&mut self, number: u64) {
+    fn handle_leash_events(&mut self, number: u64) {
         while let Some(live) = self.live.get_mut(&number) {
             let Some(event) = live.leash.next_event() else { return };
             let place = live.place.clone();
-            let told = match event {
+            let report = match event {
                 LeashEvent::Ready { random_pids } => {
                     self.record(number, random_pids);
                     continue;
                 }
-                LeashEvent::Started { op, pid } if self.beside.started(number, op, pid) => continue,
+                LeashEvent::Started { op, pid } if self.commands.started(number, op, pid) => continue,
                 LeashEvent::Started { op: _, pid } => ProgramEvent::Started { pid },
                 LeashEvent::Refused { op, fault } => {
-                    let told = self.beside.ended(number, op, Err(fault.to_string()));
-                    told.unwrap_or_else(|| ProgramEvent::Failed { why: fault.to_string() })
+                    let report = self.commands.ended(number, op, Err(fault.to_string()));
+                    report.unwrap_or_else(|| ProgramEvent::Failed { why: fault.to_string() })
                 }
                 LeashEvent::Exited { op, exit, left_others } => {
-                    let told = self.beside.ended(number, op, Ok(exit));
-                    if let (None, Some(withheld)) = (&told, self.stopping.get_mut(&number)) {
+                    let report = self.commands.ended(number, op, Ok(exit));
+                    if let (None, Some(withheld)) = (&report, self.stopping.get_mut(&number)) {
                         *withheld = Some(exit);
                         self.stops.main_exited(number);
                         continue;
                     }
-                    told.unwrap_or(ProgramEvent::Exited { exit, left_others })
+                    report.unwrap_or(ProgramEvent::Exited { exit, left_others })
                 }
                 LeashEvent::Failed(error) => ProgramEvent::Failed { why: error.to_string() },
                 LeashEvent::Gone(end) => {
-                    let ran = self.beside.gone(number);
+                    let ran = self.commands.gone(number);
                     self.events.extend(ran.into_iter().map(|event| (place.clone(), event)));
                     self.gone(number, &place, &end)
                 }
             };
-            self.events.push_back((place, told));
+            self.events.push_back((place, report));
         }
     }
 
@@ -382,11 +385,11 @@ impl Leashes {
         }
         let Some(program) = live.program.clone() else { return };
         let init = live.leash.gone_fd().map(|fd| fd.try_clone_to_owned());
-        self.jobs.send(move |ground| {
+        self.jobs.send(move |worker| {
             let init = init
                 .ok_or("the resource's PID namespace has no init process".to_owned())
                 .and_then(|fd| fd.map_err(|e| e.to_string()));
-            let outcome = init.and_then(|init| ground.prepare(number, &init, &program.log));
+            let outcome = init.and_then(|init| worker.prepare(number, &init, &program.log));
             Some(Recorded { number, outcome })
         });
     }
@@ -396,7 +399,7 @@ impl Leashes {
         let why = match (live, outcome) {
             (Some(live), Ok((entry, output))) => {
                 live.entry = Some(entry);
-                live.log = without_waiting(&output);
+                live.log = reopen_nonblocking(&output);
                 let Some(program) = live.program.take() else { return };
                 match live.leash.start(&program, output.as_fd()) {
                     Ok(op) => return live.op = Some(op),
@@ -415,18 +418,18 @@ impl Leashes {
 
     /// Closes the output and removes the record of a program that is gone.
     fn clear(&self, number: u64, entry: Option<InitEntry>) {
-        self.jobs.send(move |ground| {
-            ground.outputs.close(number);
-            entry.iter().for_each(|entry| ground.inits.remove(entry));
+        self.jobs.send(move |worker| {
+            worker.outputs.close(number);
+            entry.iter().for_each(|entry| worker.inits.remove(entry));
             None
         });
     }
 
     /// Restarts the output process if it has died. Call this every second.
-    pub fn mind_output(&self) {
+    pub fn check_output(&self) {
         if !self.live.is_empty() {
-            self.jobs.send(|ground| {
-                ground.tend();
+            self.jobs.send(|worker| {
+                worker.tend();
                 None
             });
         }
@@ -434,14 +437,14 @@ impl Leashes {
 
     /// Waits briefly for all program output to reach the logs.
     pub fn finish_output(&self) {
-        let (say, heard) = channel();
-        self.jobs.send(move |ground| {
-            ground.outputs.finish();
+        let (sender, receiver) = channel();
+        self.jobs.send(move |worker| {
+            worker.outputs.finish();
             // The receiver may have timed out.
-            let _ = say.send(());
+            let _ = sender.send(());
             None
         });
-        let _ = heard.recv_timeout(FINISH_WITHIN);
+        let _ = receiver.recv_timeout(FINISH_WITHIN);
     }
 
     fn gone(&mut self, number: u64, place: &Place, end: &End) -> ProgramEvent {
@@ -466,7 +469,7 @@ impl Leashes {
     }
 }
 
-impl Ground {
+impl WorkerState {
     /// Records a namespace and creates its program's output pipe.
     fn prepare(&mut self, number: u64, init: &OwnedFd, log: &str) -> Result<(InitEntry, OwnedFd), String> {
         let entry =

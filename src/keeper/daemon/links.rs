@@ -224,7 +224,7 @@ impl Links {
     }
 
     /// A log line about the datagrams dropped since the last call.
-    pub fn drops_to_tell(&mut self) -> Option<String> {
+    pub fn take_drop_report(&mut self) -> Option<String> {
         let new = self.drops.since(&self.told);
         let (why, from) = self.dropped.filter(|_| new.total() > 0)?;
         self.told = self.drops;
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_counted_and_what_comes_after_it_is_still_read() {
+    fn invalid_datagrams_are_counted_and_skipped() {
         let (one, mut two) = pair();
         let to = two.sockets[0].address;
         let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -329,13 +329,13 @@ mod tests {
         one.send(NodeId(2), &Message::Ping { nonce: Nonce(3) });
         assert_eq!(wait(&mut two, 0).0, NodeId(1));
         assert_eq!(two.drops.total(), 4);
-        let line = two.drops_to_tell().unwrap();
+        let line = two.take_drop_report().unwrap();
         assert!(line.contains("4 datagrams were dropped (1 not a pkgctl datagram, 2 too short"), "{line}");
-        assert_eq!(two.drops_to_tell(), None, "it is told once");
+        assert_eq!(two.take_drop_report(), None, "it is told once");
     }
 
     #[test]
-    fn a_flood_of_garbage_is_taken_one_by_one_so_that_the_loops_bound_holds() {
+    fn each_call_consumes_only_one_invalid_datagram() {
         let (_one, mut two) = pair();
         let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
         for _ in 0..3 {
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_somebody_has_is_not_shared() {
+    fn a_bound_port_cannot_be_bound_again() {
         let (one, _two) = pair();
         let error = bind(one.sockets[0].address).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "rule 9");

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_keeper_is_refused_with_the_number_of_the_first_until_that_has_ended() {
+    fn a_second_keeper_is_refused_with_the_pid_of_the_first() {
         let dir = tempfile::tempdir().unwrap();
         let first = take(dir.path()).unwrap();
         let refused = take(dir.path()).unwrap_err();

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_does_not_read_loses_lines_and_is_told_how_many() {
+    fn lines_are_dropped_and_counted_while_the_reader_is_stalled() {
         let (let_go, go) = mpsc::channel();
         let (written, read) = mpsc::channel();
         let mut lines = Lines::start(Slow { go, written }).unwrap();

@@ -19,24 +19,24 @@
 //! thread. A trial leash at startup tests for SCHED_FIFO, which allows a shorter kill margin (rule 22).
 
 mod addresses;
-mod agent_end;
-mod apart;
-mod attend;
-mod beside;
+mod agent_socket;
 pub mod command;
+mod dispatch;
+mod event_loop;
 mod inits;
 mod jobs;
+mod leash_commands;
 mod leashes;
 mod links;
 mod lock;
 pub mod log;
+mod partitions;
 mod resume;
 mod start;
+mod startup_status;
 mod storage_jobs;
 mod storages;
-mod turn;
 mod upgrade;
-mod waits;
 mod watchdog;
 
 use std::os::fd::RawFd;

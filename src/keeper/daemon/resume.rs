@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::addresses::Addresses;
-use super::agent_end::AgentEnd;
-use super::attend::Shown;
+use super::agent_socket::AgentSocket;
+use super::dispatch::ServiceStatus;
+use super::event_loop::{Components, Daemon, now};
 use super::inits::Inits;
 use super::leashes::Leashes;
 use super::links::Links;
@@ -13,7 +14,6 @@ use super::lock::Lock;
 use super::start::{LOOPBACK_DEMO, WITNESS, address_setup, settings, start_watchdog};
 use super::storage_jobs::StorageJobs;
 use super::storages::Storages;
-use super::turn::{Daemon, Hands, now};
 use super::upgrade::Inherited;
 use super::{KeeperError, Options, system, thread};
 use crate::host::clock::Clock;
@@ -48,7 +48,7 @@ pub(super) fn resume(
     let record = Record::open(run_dir).map_err(super::file("read the storage record in", run_dir))?;
     let (mounts, losses) = mounted::watch().map_err(system("watch mounts"))?;
     let storages = Storages::new(inits.clone(), record, options.places.own_dirs(), mounts).resume(storages);
-    let hands = Hands {
+    let components = Components {
         lock,
         are_leashes_fifo,
         addresses,
@@ -56,12 +56,13 @@ pub(super) fn resume(
         unleased: Leashes::resume(inits, unleased).map_err(broken)?,
         storages: StorageJobs::start(storages, losses).map_err(thread("start the storage thread"))?,
     };
-    let agent = AgentEnd::listen(&options.places.keeper_socket())?;
+    let agent = AgentSocket::listen(&options.places.keeper_socket())?;
     let (configuration, settings) = (core.configuration.clone(), settings(options, are_leashes_fifo));
     let program = settings.program.clone();
     let core = Core::resume(settings, core, now(&clock));
     let signals = super::start::signals()?;
-    let mut daemon = Daemon::new(core, clock, signals, agent, hands, Shown::new(Systemd::of_environment()))?;
+    let mut daemon =
+        Daemon::new(core, clock, signals, agent, components, ServiceStatus::new(Systemd::of_environment()))?;
     daemon.watchdog = start_watchdog(options, scheduling.is_fifo());
     daemon.is_witness = options.places.is_witness();
     daemon.links = Links::new(options.places.shared_port());

@@ -12,17 +12,17 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use super::addresses::Addresses;
-use super::agent_end::AgentEnd;
-use super::attend::Shown;
+use super::agent_socket::AgentSocket;
+use super::dispatch::ServiceStatus;
+use super::event_loop::{Components, Daemon, now};
 use super::inits::Inits;
 use super::leashes::{Leashes, OWN_EXE};
 use super::links::Links;
 use super::resume::resume;
+use super::startup_status::StartupStatus;
 use super::storage_jobs::StorageJobs;
 use super::storages::{self, Storages};
-use super::turn::{Daemon, Hands, now};
 use super::upgrade::Inherited;
-use super::waits::StartupStatus;
 use super::watchdog::Watchdog;
 use super::{KeeperError, Options, RUN_MODE, file, lock, system, thread};
 use crate::config;
@@ -75,10 +75,10 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
     let signals = signals()?;
     let clock = Arc::new(Clock::start());
     let inits = Inits::open(run_dir)?;
-    let status = StartupStatus::none(&systemd, options.places.keeper_waits());
+    let status = StartupStatus::new(&systemd, options.places.keeper_waits());
     await_inits(&inits, &signals, &status)?;
     let record = storages::clean(run_dir, &signals, &status)?;
-    status.say("removing addresses left by a previous keeper");
+    status.set("removing addresses left by a previous keeper");
     // Even a witness needs the worker if a previous keeper may have left addresses.
     let addresses = if loopback_demo::is_node() {
         // The nftables tables here are the host's, and may belong to a real keeper.
@@ -92,14 +92,14 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
 
     // Only after the cleanup: petting earlier would keep a previous keeper's resources alive.
     let watchdog = start_watchdog(options, scheduling.is_fifo());
-    status.over();
-    let agent = AgentEnd::listen(&options.places.keeper_socket())?;
+    status.clear();
+    let agent = AgentSocket::listen(&options.places.keeper_socket())?;
     let settings = settings(options, fifo);
     tracing::info!(nonce = settings.nonce.0, scheduling = settings.scheduling, "keeper started");
     let (mounts, losses) = mounted::watch().map_err(system("watch mounts"))?;
     let storages = Storages::new(inits.clone(), record, options.places.own_dirs(), mounts);
     let storages = StorageJobs::start(storages, losses);
-    let hands = Hands {
+    let components = Components {
         lock,
         are_leashes_fifo: fifo,
         addresses,
@@ -108,7 +108,7 @@ fn begin(options: &Options, scheduling: &Scheduling, run_dir: &Path) -> Result<D
         storages: storages.map_err(thread("start the storage thread"))?,
     };
     let core = Core::new(settings, now(&clock));
-    let mut daemon = Daemon::new(core, clock, signals, agent, hands, Shown::new(systemd))?;
+    let mut daemon = Daemon::new(core, clock, signals, agent, components, ServiceStatus::new(systemd))?;
     daemon.watchdog = watchdog;
     daemon.is_witness = options.places.is_witness();
     daemon.links = Links::new(options.places.shared_port());
@@ -195,13 +195,13 @@ fn raise_limit(resource: Resource) {
 /// timeout, because the node must not be reported as clean before then.
 fn await_inits(inits: &Inits, signals: &SignalFd, status: &StartupStatus<'_>) -> Result<(), KeeperError> {
     loop {
-        let left = inits.left()?;
+        let left = inits.survivors()?;
         if left.is_empty() {
             return Ok(());
         }
         let what = format!("the remaining processes of {} resource(s)", left.len());
         tracing::warn!("waiting for {what}");
-        status.say(&format!("waiting for {what}, left by a previous keeper"));
+        status.set(&format!("waiting for {what}, left by a previous keeper"));
         for init in &left {
             // It may have exited in the meantime.
             let _ = init.kill();

@@ -22,8 +22,8 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(150);
 
 /// The handle of the storage thread.
 pub struct StorageJobs {
-    jobs: Jobs<Storages, Vec<Stored>>,
-    told: VecDeque<Stored>,
+    jobs: Jobs<Storages, Vec<StorageUpdate>>,
+    updates: VecDeque<StorageUpdate>,
     /// The pidfds of running helpers, which the loop polls.
     processes: BTreeMap<u64, OwnedFd>,
     /// The current deadline for starts, which may have moved since one was prepared.
@@ -36,15 +36,15 @@ pub struct StorageJobs {
 
 /// A message from the storage thread.
 #[derive(Debug)]
-pub enum Stored {
-    /// A helper is ready. The loop adds it to the poll set and then calls [`StorageJobs::go`].
+pub enum StorageUpdate {
+    /// A helper is ready. The loop adds it to the poll set and then calls [`StorageJobs::begin`].
     Prepared {
         number: u64,
         /// The helper's pidfd.
         process: OwnedFd,
     },
     /// An operation has finished or could not be started.
-    Settled(StorageOutcome),
+    Finished(StorageOutcome),
 }
 
 impl StorageJobs {
@@ -54,30 +54,30 @@ impl StorageJobs {
     /// The thread or its eventfd cannot be created.
     pub fn start(storages: Storages, losses: Losses) -> io::Result<Self> {
         let is_busy = Arc::new(AtomicBool::new(storages.is_busy()));
-        let (jobs, told) = (Jobs::start("pkgctl-storages", storages)?, VecDeque::new());
-        Ok(Self { jobs, told, processes: BTreeMap::new(), armed: None, losses, is_busy })
+        let (jobs, updates) = (Jobs::start("pkgctl-storages", storages)?, VecDeque::new());
+        Ok(Self { jobs, updates, processes: BTreeMap::new(), armed: None, losses, is_busy })
     }
 
     /// The upgrade state, or `None` while an operation is in progress.
     pub fn state(&self) -> Option<StoragesState> {
-        if !self.told.is_empty() {
+        if !self.updates.is_empty() {
             return None;
         }
-        let (say, heard) = channel();
+        let (sender, receiver) = channel();
         self.jobs.send(move |storages| {
             // The receiver may have timed out.
-            let _ = say.send(storages.state());
+            let _ = sender.send(storages.state());
             None
         });
-        heard.recv_timeout(ANSWER_WITHIN).ok()?
+        receiver.recv_timeout(ANSWER_WITHIN).ok()?
     }
 
-    fn send(&self, act: impl FnOnce(&mut Storages) -> Vec<Stored> + Send + 'static) {
+    fn send(&self, act: impl FnOnce(&mut Storages) -> Vec<StorageUpdate> + Send + 'static) {
         let is_busy = Arc::clone(&self.is_busy);
         self.jobs.send(move |storages| {
-            let told = act(storages);
+            let updates = act(storages);
             is_busy.store(storages.is_busy(), Ordering::Relaxed);
-            (!told.is_empty()).then_some(told)
+            (!updates.is_empty()).then_some(updates)
         });
     }
 
@@ -85,15 +85,15 @@ impl StorageJobs {
     pub fn prepare(&self, place: Place, act: Act, task: Task, deadline: Option<BootTime>) {
         self.send(move |storages| {
             let prepared = prepare(storages, place.clone(), act, task, deadline);
-            vec![prepared.unwrap_or_else(|why| Stored::Settled(unbegun(place, act, why)))]
+            vec![prepared.unwrap_or_else(|why| StorageUpdate::Finished(unbegun(place, act, why)))]
         });
     }
 
-    pub fn next_stored(&mut self) -> Option<Stored> {
-        if self.told.is_empty() {
-            self.told.extend(self.jobs.next_done().into_iter().flatten());
+    pub fn next_update(&mut self) -> Option<StorageUpdate> {
+        if self.updates.is_empty() {
+            self.updates.extend(self.jobs.next_done().into_iter().flatten());
         }
-        self.told.pop_front()
+        self.updates.pop_front()
     }
 
     /// Readable when [`StorageJobs::next_loss`] has something.
@@ -107,25 +107,25 @@ impl StorageJobs {
     }
 
     /// Starts a prepared operation, or abandons it if its helper could not be added to the poll set.
-    pub fn go(&mut self, number: u64, watched: Result<OwnedFd, String>) {
+    pub fn begin(&mut self, number: u64, watched: Result<OwnedFd, String>) {
         let armed = self.armed;
         match watched {
             Ok(process) => {
                 self.processes.insert(number, process);
                 self.send(move |storages| {
                     armed.into_iter().for_each(|at| storages.arm(at));
-                    storages.go(number).map(Stored::Settled).into_iter().collect()
+                    storages.begin(number).map(StorageUpdate::Finished).into_iter().collect()
                 });
             }
-            Err(why) => {
-                self.send(move |storages| storages.abandon_for(number, why).map(Stored::Settled).into_iter().collect())
-            }
+            Err(why) => self.send(move |storages| {
+                storages.abandon_for(number, why).map(StorageUpdate::Finished).into_iter().collect()
+            }),
         }
     }
 
     /// Requests the result of a helper that has exited. Returns its pidfd for removal from the poll set.
     pub fn ended(&mut self, number: u64) -> Option<OwnedFd> {
-        self.send(move |storages| storages.settled(number).map(Stored::Settled).into_iter().collect());
+        self.send(move |storages| storages.take_outcome(number).map(StorageUpdate::Finished).into_iter().collect());
         self.processes.remove(&number)
     }
 
@@ -150,7 +150,7 @@ impl StorageJobs {
             let unwatched = storages.unwatched().into_iter();
             let begun = unwatched.filter_map(|(place, task)| {
                 match prepare(storages, place.clone(), Act::Watch, task, Some(until)) {
-                    Ok(stored) => Some(stored),
+                    Ok(update) => Some(update),
                     Err(why) => {
                         // Retried at the next renewal.
                         tracing::debug!(package = %place.package, "cannot monitor {}: {why}", place.resource);
@@ -184,13 +184,13 @@ fn prepare(
     act: Act,
     task: Task,
     deadline: Option<BootTime>,
-) -> Result<Stored, String> {
+) -> Result<StorageUpdate, String> {
     let number = storages.prepare(place.clone(), act, task, deadline)?;
     let process = storages.process(number).inspect_err(|_| storages.abandon(number))?;
     if act == Act::Watch {
         storages.watches(&place, number);
     }
-    Ok(Stored::Prepared { number, process })
+    Ok(StorageUpdate::Prepared { number, process })
 }
 
 /// The outcome of an operation that could not be started. The core expects no event for a monitor or an abort.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::inits::{InitEntry, Inits};
 use super::leashes::OWN_EXE;
+use super::startup_status::StartupStatus;
 use super::storage_jobs::unbegun;
-use super::waits::StartupStatus;
 use super::{KeeperError, start};
 use crate::engine::BootTime;
 use crate::host::clock::boot_now;
@@ -30,7 +30,7 @@ const CLEAN_RETRY: Duration = Duration::from_secs(1);
 /// How long an upgrade waits for the LUN monitors to exit.
 const WATCHES_END_WITHIN: Duration = Duration::from_millis(50);
 /// Interval between warnings while a cleanup helper is blocked.
-const CLEAN_WORD: Duration = Duration::from_secs(10);
+const CLEAN_WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the storage thread. A helper's number is its key in the poll set and is never reused.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct Storages {
     /// The LUNs to monitor, each with the number of its monitor helper if one is running.
     watched: Vec<(Place, Task, Option<u64>)>,
     /// Killed helpers that have not been reaped yet.
-    unbegun: Vec<Child>,
+    discarded: Vec<Child>,
     last_number: u64,
 }
 
@@ -79,8 +79,8 @@ pub struct StorageOutcome {
 
 impl Storages {
     pub fn new(inits: Inits, record: Record, own: Vec<PathBuf>, mounts: MountWatch) -> Self {
-        let (claims, live, watched, unbegun) = (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
-        Self { inits, record, claims, own, live, mounts, watched, unbegun, last_number: 0 }
+        let (claims, live, watched, discarded) = (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
+        Self { inits, record, claims, own, live, mounts, watched, discarded, last_number: 0 }
     }
 
     /// The state for [`Storages::resume`], or `None` while an operation is in progress. Kills the LUN monitors, because
@@ -92,11 +92,11 @@ impl Storages {
         let watching: Vec<u64> = self.live.keys().copied().collect();
         watching.into_iter().for_each(|number| self.abandon(number));
         let begun = boot_now();
-        while !self.unbegun.is_empty() && boot_now().since(begun) < WATCHES_END_WITHIN {
-            let mut ends = [PollFd::new(self.unbegun[0].as_fd(), PollFlags::POLLIN)];
+        while !self.discarded.is_empty() && boot_now().since(begun) < WATCHES_END_WITHIN {
+            let mut ends = [PollFd::new(self.discarded[0].as_fd(), PollFlags::POLLIN)];
             // A helper that exits too late is left unreaped.
             let _ = poll(&mut ends, PollTimeout::try_from(WATCHES_END_WITHIN).unwrap_or(PollTimeout::ZERO));
-            self.unbegun.retain(|child| child.ended().is_none());
+            self.discarded.retain(|child| child.ended().is_none());
         }
         let watched = self.watched.iter().map(|(place, task, _)| (place.clone(), task.clone())).collect();
         Some(StoragesState { claims: self.claims.clone(), mounts: self.mounts.marks(), watched })
@@ -115,12 +115,12 @@ impl Storages {
         new
     }
 
-    /// Spawns a helper that waits for [`Storages::go`], and returns its number.
+    /// Spawns a helper that waits for [`Storages::begin`], and returns its number.
     ///
     /// # Errors
     /// The operation cannot be prepared. Nothing is left behind.
     pub fn prepare(&mut self, place: Place, act: Act, task: Task, deadline: Option<BootTime>) -> Result<u64, String> {
-        self.unbegun.retain(|child| child.ended().is_none());
+        self.discarded.retain(|child| child.ended().is_none());
         let after = if act == Act::Undo { self.end_watch(&place) } else { None };
         if act == Act::Abort && !self.record.lists(&task) {
             return Err("it is already unmounted".to_owned());
@@ -134,7 +134,7 @@ impl Storages {
         let prepared = self.spawn(act, task.name(), deadline);
         let (child, entry) = prepared.inspect_err(|_| {
             if !was_recorded {
-                self.strike_off(&task);
+                self.remove_from_record(&task);
             }
         })?;
         let claim = StorageClaim { package: place.package.clone(), task: task.clone() };
@@ -179,7 +179,7 @@ impl Storages {
     }
 
     /// Sends a prepared helper its order. Returns the outcome if the helper has already died.
-    pub fn go(&mut self, number: u64) -> Option<StorageOutcome> {
+    pub fn begin(&mut self, number: u64) -> Option<StorageOutcome> {
         let live = self.live.get(&number)?;
         let why = live.child.begin(&live.order).err()?;
         self.abandon_for(number, why)
@@ -200,22 +200,22 @@ impl Storages {
         self.discard(child);
         self.watched.iter_mut().filter(|watched| watched.2 == Some(number)).for_each(|watched| watched.2 = None);
         if order.act == Act::Do {
-            self.strike_off(&order.task);
-            self.disclaim(&place, &order.task);
+            self.remove_from_record(&order.task);
+            self.remove_claim(&place, &order.task);
         }
     }
 
     /// Kills a helper that has no order yet, or a monitor. A later call of `prepare` reaps it.
     fn discard(&mut self, child: Child) {
         child.kill();
-        self.unbegun.push(child);
+        self.discarded.push(child);
     }
 
-    fn disclaim(&mut self, place: &Place, task: &Task) {
+    fn remove_claim(&mut self, place: &Place, task: &Task) {
         self.claims.retain(|claim| claim.package != place.package || claim.task != *task);
     }
 
-    fn strike_off(&mut self, task: &Task) {
+    fn remove_from_record(&mut self, task: &Task) {
         if let Err(why) = self.record.remove(task) {
             tracing::warn!(
                 "cannot write the storage record: {why}; free space in the runtime directory (normally /run/pkgctl)"
@@ -280,10 +280,10 @@ impl Storages {
     }
 
     /// Removes a helper that has exited and returns its result.
-    pub fn settled(&mut self, number: u64) -> Option<StorageOutcome> {
+    pub fn take_outcome(&mut self, number: u64) -> Option<StorageOutcome> {
         let Some(live) = self.live.get(&number) else {
             // A discarded helper. Its pidfd stays readable until it is closed.
-            self.unbegun.retain(|child| child.ended().is_none());
+            self.discarded.retain(|child| child.ended().is_none());
             return None;
         };
         let answer = live.child.ended()?;
@@ -310,8 +310,8 @@ impl Storages {
             }
             (Act::Do, Err(why)) => StorageEvent::Failed { why },
             (Act::Undo, Ok(())) => {
-                self.strike_off(&order.task);
-                self.disclaim(&place, &order.task);
+                self.remove_from_record(&order.task);
+                self.remove_claim(&place, &order.task);
                 self.mounts.forget(&place);
                 StorageEvent::Down
             }
@@ -350,7 +350,7 @@ pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> 
     let mut record = Record::open(run_dir).map_err(super::file("read the storage record in", run_dir))?;
     for task in record.left() {
         let what = format!("{}, left by a previous keeper", task.name());
-        status.say(&format!("unmounting or releasing {what}"));
+        status.set(&format!("unmounting or releasing {what}"));
         let was_found = record.was_found(&task);
         let order = Order { act: Act::Undo, task, others: Others::default(), after: None, mark: None, was_found };
         loop {
@@ -368,7 +368,7 @@ pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> 
                         "{text}; retrying. Nothing can start on this node until this cleanup succeeds; if it keeps \
                          failing, unmount or release that storage manually"
                     );
-                    status.say(&text);
+                    status.set(&text);
                     start::wait(signals, signals, CLEAN_RETRY, &text)?;
                 }
             }
@@ -389,7 +389,7 @@ fn undo(order: &Order, signals: &SignalFd, what: &str) -> Result<TaskReport, Kee
         Err(why) => return Ok(Err(why).into()),
     };
     loop {
-        start::wait(&child, signals, CLEAN_WORD, what)?;
+        start::wait(&child, signals, CLEAN_WARN_INTERVAL, what)?;
         match child.ended() {
             Some(answer) => return Ok(answer),
             None => tracing::warn!("waiting for the kernel to release {what}"),

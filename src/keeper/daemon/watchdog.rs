@@ -44,10 +44,10 @@ impl Watchdog {
     pub(super) fn start(options: Option<WatchdogOptions>, on_thread: impl FnOnce() + Send + 'static) -> Self {
         let Some(options) = options else { return Self::default() };
         let (orders, to_do) = sync_channel(ORDERS_MAX);
-        let (say, events) = channel();
+        let (sender, events) = channel();
         let spawned = Builder::new().name("watchdog".into()).spawn(move || {
             on_thread();
-            serve(&options, &to_do, &say);
+            serve(&options, &to_do, &sender);
         });
         match spawned {
             Ok(thread) => {
@@ -87,17 +87,17 @@ impl Watchdog {
     }
 }
 
-fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sender<WatchdogEvent>) {
-    let mut told = None;
+fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, sender: &Sender<WatchdogEvent>) {
+    let mut last_error = None;
     let mut dog = loop {
         match Dog::open(&options.path, options.timeout.unwrap_or(WATCHDOG_TIMEOUT_DEFAULT)) {
             Ok(dog) => break dog,
             Err(why) => {
                 let why = why.to_string();
-                if told.as_ref() != Some(&why) {
-                    told = Some(why.clone());
+                if last_error.as_ref() != Some(&why) {
+                    last_error = Some(why.clone());
                     // Fails only while the keeper is exiting.
-                    let _ = say.send(WatchdogEvent::Unusable { why });
+                    let _ = sender.send(WatchdogEvent::Unusable { why });
                 }
             }
         }
@@ -106,8 +106,8 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
             Err(RecvTimeoutError::Disconnected) | Ok(WatchdogOrder::Disarm) => return,
         }
     };
-    introduce(options, &dog);
-    let _ = say.send(WatchdogEvent::Opened { timeout: dog.timeout(), is_chosen: options.timeout.is_some() });
+    log_settings(options, &dog);
+    let _ = sender.send(WatchdogEvent::Opened { timeout: dog.timeout(), is_chosen: options.timeout.is_some() });
     // If the loop is gone, the device is closed without the magic character and keeps counting down.
     while let Ok(order) = to_do.recv() {
         match order {
@@ -118,7 +118,7 @@ fn serve(options: &WatchdogOptions, to_do: &Receiver<WatchdogOrder>, say: &Sende
                     "the watchdog timeout is now {took} (requested: {timeout}, twice the cluster's lease duration)"
                 );
                 pet(&mut dog);
-                let _ = say.send(WatchdogEvent::Opened { timeout: took, is_chosen: true });
+                let _ = sender.send(WatchdogEvent::Opened { timeout: took, is_chosen: true });
             }
             WatchdogOrder::Disarm => {
                 match dog.disarm() {
@@ -141,7 +141,7 @@ fn pet(dog: &mut Dog) {
     }
 }
 
-fn introduce(options: &WatchdogOptions, dog: &Dog) {
+fn log_settings(options: &WatchdogOptions, dog: &Dog) {
     let (path, timeout) = (options.path.display(), dog.timeout());
     tracing::info!("the watchdog {path} resets this machine if the keeper stalls for {timeout}");
     if let Some(wanted) = options.timeout.filter(|wanted| *wanted != timeout) {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watchdog_that_is_not_there_is_told_once_and_a_keeper_without_one_has_nothing_to_order() {
+    fn a_missing_device_is_reported_once_and_no_device_needs_no_thread() {
         let dir = tempfile::tempdir().unwrap();
         let options = WatchdogOptions { path: dir.path().join("watchdog"), timeout: None };
         let mut watchdog = Watchdog::start(Some(options), || {});

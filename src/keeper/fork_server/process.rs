@@ -27,18 +27,18 @@ use crate::keeper::leash::wire::deadline;
 
 /// Runs until it is killed, by its deadline or with the keeper.
 pub fn run(arguments: &[OsString]) -> ExitCode {
-    let [keeper, _room] = arguments else { return leash::run(arguments) };
+    let [keeper, _padding] = arguments else { return leash::run(arguments) };
     let Some(keeper) = keeper.to_str().and_then(|number| number.parse().ok()) else { return leash::run(arguments) };
     name_thread("pkgctl-leashes");
     show_words(&["pkgctl", "leash", "all"]);
-    let line = match take_socket() {
-        Ok(line) => line,
+    let socket = match take_socket() {
+        Ok(socket) => socket,
         Err(error) => {
             eprintln!("pkgctl leash: the control socket is missing: {error}; nothing was done");
             return ExitCode::FAILURE;
         }
     };
-    match serve(&line, Pid::from_raw(keeper)) {
+    match serve(&socket, Pid::from_raw(keeper)) {
         // The keeper closed the socket. Exiting kills all leashes.
         Err(Errno::EPIPE) => ExitCode::SUCCESS,
         Err(errno) => {
@@ -51,12 +51,12 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
 /// Moves the socket away from standard input, and closes whatever else was inherited.
 fn take_socket() -> io::Result<Packets> {
     close_from(3)?;
-    let line = Packets::from_fd(io::stdin().as_fd().try_clone_to_owned()?);
+    let socket = Packets::from_fd(io::stdin().as_fd().try_clone_to_owned()?);
     dup2_stdin(File::open("/dev/null")?)?;
-    Ok(line)
+    Ok(socket)
 }
 
-fn serve(line: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
+fn serve(socket: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
     die_with_parent(keeper)?;
     setsid()?;
     block_signals()?;
@@ -69,12 +69,12 @@ fn serve(line: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
     let mut timer = KillTimer::new()?;
     let mut armed = false;
     loop {
-        let packet = line.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
+        let packet = socket.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
         if packet.fds.is_empty() {
             timer.arm(deadline(&packet.bytes).ok_or(Errno::EBADMSG)?)?;
             armed = true;
         } else if armed {
-            answer(line, packet)?;
+            answer(socket, packet)?;
         } else {
             // A leash started without a deadline would never be killed.
             return Err(Errno::EPROTO);
@@ -83,17 +83,17 @@ fn serve(line: &Packets, keeper: Pid) -> Result<Infallible, Errno> {
 }
 
 /// Forks a leash with the request's two sockets, and replies with its pidfd.
-fn answer(line: &Packets, packet: Packet) -> Result<(), Errno> {
+fn answer(socket: &Packets, packet: Packet) -> Result<(), Errno> {
     let (number, whose): (u64, String) = codec::decode(&packet.bytes).map_err(|_| Errno::EBADMSG)?;
     let Ok([control, exec]) = <[OwnedFd; 2]>::try_from(packet.fds) else { return Err(Errno::EBADMSG) };
     let forked = start(&whose, &control, &exec);
     drop((control, exec));
-    let (word, process) = match forked {
+    let (reply, process) = match forked {
         Ok(process) => ((number, 0), Some(process)),
         Err(errno) => ((number, errno as i32), None),
     };
     let fds: Vec<_> = process.iter().map(Process::as_fd).collect();
-    line.send(&codec::encode(&word), &fds, None, Wait::Forever)
+    socket.send(&codec::encode(&reply), &fds, None, Wait::Forever)
 }
 
 /// Automatic reaping is suspended until the child's pidfd is open, so that its PID cannot be reused.
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_that_never_comes_can_be_armed() {
+    fn an_infinite_deadline_can_be_armed() {
         let mut timer = KillTimer::new().unwrap();
         timer.arm(BootTime::NEVER).unwrap();
     }

@@ -17,13 +17,14 @@ use crate::keeper::leash::LeashError;
 use crate::keeper::leash::wire::deadline_bytes;
 
 /// Reserves space in the command line, which cannot grow, for the process titles of the leashes.
-const ROOM: &str = "................................................................................................";
+const TITLE_PADDING: &str =
+    "................................................................................................";
 
 /// Dropping this kills the fork server and all its leashes.
 #[derive(Debug)]
 pub struct ForkServer {
     process: Process,
-    line: Packets,
+    socket: Packets,
 }
 
 /// The reply to [`ForkServer::fork`].
@@ -51,12 +52,12 @@ impl ForkServer {
     /// [`LeashError::Spawn`] or [`LeashError::System`].
     pub fn start(exe: &Path) -> Result<Self, LeashError> {
         let system = |what| move |errno: Errno| LeashError::System { what, errno: errno as i32 };
-        let (line, theirs) = Packets::pair().map_err(system("create a socket pair for the leash launcher"))?;
+        let (socket, theirs) = Packets::pair().map_err(system("create a socket pair for the leash launcher"))?;
         let child = Command::new(exe)
             .arg0("pkgctl")
             .arg("leash")
             .arg(std::process::id().to_string())
-            .arg(ROOM)
+            .arg(TITLE_PADDING)
             .env_clear()
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(Stdio::null())
@@ -65,20 +66,20 @@ impl ForkServer {
         let pid = i32::try_from(child.id()).map_err(|_| system("open a pidfd for the leash launcher")(Errno::ESRCH))?;
         // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(system("open a pidfd for the leash launcher"))?;
-        Ok(Self { process, line })
+        Ok(Self { process, socket })
     }
 
     /// The numbers of its descriptors, for [`ForkServer::resume`].
     pub fn state(&self, kept: &mut Descriptors) -> (RawFd, RawFd) {
-        (kept.add(self.process.as_fd()), kept.add(self.line.as_fd()))
+        (kept.add(self.process.as_fd()), kept.add(self.socket.as_fd()))
     }
 
     /// Adopts the fork server after an in-place upgrade. Its parent, the main thread, survives the exec.
     ///
     /// # Errors
     /// A descriptor is missing.
-    pub fn resume((process, line): (RawFd, RawFd)) -> Result<Self, Errno> {
-        Ok(Self { process: Process::from_fd(take(process)?), line: Packets::from_fd(take(line)?) })
+    pub fn resume((process, socket): (RawFd, RawFd)) -> Result<Self, Errno> {
+        Ok(Self { process: Process::from_fd(take(process)?), socket: Packets::from_fd(take(socket)?) })
     }
 
     /// Sets the deadline of all current and future leashes.
@@ -86,7 +87,7 @@ impl ForkServer {
     /// # Errors
     /// The server has exited or is not reading. The old deadline stays in force.
     pub fn arm(&self, at: BootTime) -> Result<(), Errno> {
-        self.line.send(&deadline_bytes(at), &[], None, Wait::No)
+        self.socket.send(&deadline_bytes(at), &[], None, Wait::No)
     }
 
     /// Requests a leash with these sockets. `whose` appears in its process title. The reply is a [`Forked`].
@@ -94,12 +95,12 @@ impl ForkServer {
     /// # Errors
     /// The server has exited or is not reading. Nothing was started.
     pub fn fork(&self, number: u64, whose: &str, control: &Packets, exec: &Packets) -> Result<(), Errno> {
-        self.line.send(&codec::encode(&(number, whose)), &[control.as_fd(), exec.as_fd()], None, Wait::No)
+        self.socket.send(&codec::encode(&(number, whose)), &[control.as_fd(), exec.as_fd()], None, Wait::No)
     }
 
     /// The next pending event. [`ForkServerEvent::Ended`] is final.
     pub fn next_answer(&self) -> Option<ForkServerEvent> {
-        let packet = match self.line.receive(Wait::No) {
+        let packet = match self.socket.receive(Wait::No) {
             Ok(Some(packet)) => packet,
             Err(Errno::EAGAIN) => return None,
             Ok(None) | Err(_) => return Some(ForkServerEvent::Ended),
@@ -115,7 +116,7 @@ impl ForkServer {
 impl AsFd for ForkServer {
     /// Readable when there is an answer.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.line.as_fd()
+        self.socket.as_fd()
     }
 }
 

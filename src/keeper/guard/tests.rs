@@ -32,7 +32,7 @@ fn a_slice_is_two_fifths_of_the_ttl_and_renewed_six_times() {
 }
 
 #[test]
-fn the_kernel_is_asked_for_less_than_the_length_and_never_for_no_timeout() {
+fn kernel_timeouts_allow_for_skew_and_are_long_enough_to_request() {
     assert_eq!(kernel_timeout(MS(600), 0.0), MS(597));
     assert_eq!(kernel_timeout(MS(600), 0.08), MS(552), "a clock slewed hard is allowed for");
     assert_eq!(kernel_timeout(MS(600), -0.08), MS(597));

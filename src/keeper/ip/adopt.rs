@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::announcing::Announcing;
-use super::claim::GuardLock;
-use super::links::PutBack;
-use super::start::settle;
+use super::guard_lock::GuardLock;
+use super::links::RestoreLimit;
+use super::start::use_send_only_tap;
 use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{BatchError, Path, Seat, Shape};
 use crate::host::netlink::route::Link;
@@ -14,7 +14,7 @@ use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 
 /// Stands for the previous binary's grant until the first new grant replaces it.
-const ITS_GRANT: u64 = 0;
+const INHERITED_GRANT: u64 = 0;
 
 impl Worker {
     /// Rebuilds the state of these addresses from the kernel's.
@@ -27,12 +27,13 @@ impl Worker {
         let (now, mut next) = (self.now(), Shape::default());
         for (place, mut ip) in addresses {
             let link = there.get(&ip.address).and_then(|index| self.interfaces.at(*index)).cloned();
-            let phase = if link.is_some() { Phase::Up(Announcing::begin(now)) } else { Phase::Away { until: None } };
+            let phase =
+                if link.is_some() { Phase::Up(Announcing::begin(now)) } else { Phase::Detached { until: None } };
             if let Some(subnet) = ip.interface_subnet() {
                 let found = link.clone().or_else(|| self.route.link_on(subnet).ok().flatten());
                 ip.device = found.map(|link| link.name).unwrap_or_default();
             }
-            let link = link.unwrap_or_else(|| gone(&ip.device));
+            let link = link.unwrap_or_else(|| missing_link(&ip.device));
             let options = self.configured.remove(&place).unwrap_or_default();
             if link.index != 0 {
                 next.devices.insert(link.index, link.name.clone());
@@ -45,22 +46,22 @@ impl Worker {
                 tap: None,
                 phase,
                 conflict_noted: None,
-                contest: None,
-                put_back: PutBack::default(),
+                conflict: None,
+                restores: RestoreLimit::default(),
             };
             if held.link.index != 0 {
-                settle(&mut held, &self.closer);
+                use_send_only_tap(&mut held, &self.closer);
             }
             self.held.insert(place, held);
         }
-        self.grant = Some(ITS_GRANT);
+        self.grant = Some(INHERITED_GRANT);
         self.guard_lock = GuardLock::take().unwrap_or_default();
         let guarded = match &self.guard_lock {
             Some(_) => self.inherit(next).map_err(|e| format!("the address can no longer be guarded: {e}")),
             None => Err("another keeper on this machine has started guarding addresses".to_owned()),
         };
         match guarded {
-            Ok(()) => self.compare(),
+            Ok(()) => self.reconcile(),
             Err(why) => self.lapse_all(&why),
         }
     }
@@ -80,7 +81,7 @@ impl Worker {
 }
 
 /// A placeholder for a missing interface. The address is restored when the interface returns.
-fn gone(name: &str) -> Link {
+fn missing_link(name: &str) -> Link {
     Link {
         index: 0,
         name: name.to_owned(),

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn announcements_thin_out_over_a_minute_and_a_late_look_makes_one() {
+    fn announcements_back_off_and_overdue_ones_are_merged() {
         let at = HolderTime::from_millis;
         let mut announcing = Announcing::begin(at(1000));
         assert!(announcing.take_due(at(1000)) && !announcing.take_due(at(1049)));

@@ -4,7 +4,7 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use nix::errno::Errno;
 
 use super::AddressAction;
-use super::claim::GuardLock;
+use super::guard_lock::GuardLock;
 use super::worker::Worker;
 use crate::host::netlink::nft::{BatchError, Shape, element};
 use crate::host::netlink::route::Address;
@@ -13,13 +13,13 @@ use crate::host::netlink::sock_diag::destroy_sockets;
 impl Worker {
     /// Removes everything with pkgctl's names or marks, including this keeper's own addresses.
     pub fn clean_all(&mut self) {
-        let outcome = if self.guard_lock.is_some() { self.clean() } else { self.claim().map(|_| ()) };
+        let outcome = if self.guard_lock.is_some() { self.clean() } else { self.acquire_guard_lock().map(|_| ()) };
         self.cleaned(outcome);
     }
 
     /// Takes the guard lock and cleans up after its previous holder. Returns false if another keeper holds it; that
     /// keeper's rules and addresses are left alone.
-    pub fn claim(&mut self) -> Result<bool, String> {
+    pub fn acquire_guard_lock(&mut self) -> Result<bool, String> {
         if self.guard_lock.is_none() {
             self.guard_lock = GuardLock::take()
                 .map_err(|e| format!("cannot check whether another keeper guards addresses on this machine: {e}"))?;
@@ -48,7 +48,7 @@ impl Worker {
             // Without CAP_NET_ADMIN, a previous keeper cannot have added anything either.
             Err(e) if e.refusal() == Some(Errno::EPERM) && left.is_empty() => return Ok(()),
             Err(e) => Err(format!("cannot list nftables rules left by a previous keeper: {e}")),
-            Ok(tables) => self.shut_all(&tables).map(|()| tables),
+            Ok(tables) => self.block_all(&tables).map(|()| tables),
         };
         let mut deleted = Ok(());
         if !left.is_empty() {
@@ -69,7 +69,7 @@ impl Worker {
         self.record.clear().map_err(|e| format!("cannot clear the address record: {e}"))
     }
 
-    fn shut_all(&mut self, tables: &[NetfilterProtoFamily]) -> Result<(), String> {
+    fn block_all(&mut self, tables: &[NetfilterProtoFamily]) -> Result<(), String> {
         tables.iter().try_for_each(|family| match self.nft.commit(&element::revoke_all(*family)) {
             // A missing set means that the table was modified externally. The table is deleted later anyway.
             Err(e) if !e.is_absent() => Err(unclean(&e)),

@@ -23,19 +23,19 @@ impl Closer {
         Ok(Self { taps })
     }
 
-    pub fn mind(&self, tap: Tap) -> Minded {
-        Minded { tap: Some(tap), closer: self.taps.clone() }
+    pub fn wrap(&self, tap: Tap) -> DeferredCloseTap {
+        DeferredCloseTap { tap: Some(tap), closer: self.taps.clone() }
     }
 }
 
 /// A tap that is closed in the background when it is dropped.
-pub(super) struct Minded {
+pub(super) struct DeferredCloseTap {
     /// `None` only during `drop`.
     tap: Option<Tap>,
     closer: SyncSender<Tap>,
 }
 
-impl Deref for Minded {
+impl Deref for DeferredCloseTap {
     type Target = Tap;
 
     fn deref(&self) -> &Tap {
@@ -46,7 +46,7 @@ impl Deref for Minded {
     }
 }
 
-impl Drop for Minded {
+impl Drop for DeferredCloseTap {
     fn drop(&mut self) {
         // If the queue rejects the tap, it is closed here.
         let _ = self.tap.take().map(|tap| self.closer.try_send(tap));

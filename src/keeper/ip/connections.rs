@@ -21,7 +21,7 @@ pub(super) struct Connections {
 pub(super) struct ClosedConnections {
     pub of: Vec<IpAddr>,
     /// The error message, if any connection could not be closed.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 impl Connections {
@@ -31,8 +31,8 @@ impl Connections {
         thread::Builder::new().name("pkgctl-connect".into()).spawn(move || {
             while let Ok(first) = inbox.recv() {
                 let of: Vec<IpAddr> = std::iter::once(first).chain(inbox.try_iter()).collect();
-                let trouble = end(&of);
-                if answer.send(ClosedConnections { of, trouble }).is_err() {
+                let error = end(&of);
+                if answer.send(ClosedConnections { of, error }).is_err() {
                     return;
                 }
                 let _ = wake.write(1);

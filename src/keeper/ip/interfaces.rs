@@ -51,7 +51,7 @@ pub(super) struct Interfaces {
     /// The interface indexes for each of those names that is a subnet.
     subnets: BTreeMap<String, Vec<u32>>,
     /// The health of each monitored interface.
-    standings: BTreeMap<String, Standing>,
+    health: BTreeMap<String, Health>,
 }
 
 /// Whether a port of a bridge leads to a container or virtual machine, or nowhere.
@@ -61,14 +61,14 @@ fn is_guest(port: &Link) -> bool {
 
 /// The debounced health of one interface.
 #[derive(Debug)]
-struct Standing {
+struct Health {
     /// When the fault began. Cleared only after a lasting recovery.
-    ill_since: Option<HolderTime>,
+    failed_since: Option<HolderTime>,
     /// When the current recovery began.
-    well_since: Option<HolderTime>,
+    recovered_since: Option<HolderTime>,
     /// The current or most recent fault.
     fault: Option<InterfaceFault>,
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl Interfaces {
@@ -77,11 +77,11 @@ impl Interfaces {
     }
 
     /// Adds or updates an interface.
-    pub fn is(&mut self, link: &Link) {
+    pub fn update(&mut self, link: &Link) {
         self.all.insert(link.index, link.clone());
     }
 
-    pub fn is_gone(&mut self, index: u32) {
+    pub fn remove(&mut self, index: u32) {
         self.all.remove(&index);
     }
 
@@ -129,8 +129,8 @@ impl Interfaces {
     fn is_cut_off(&self, link: &Link) -> bool {
         self.down_from(link.index).into_iter().any(|index| {
             let is_port = |port: &&Link| port.master.as_ref().is_some_and(|master| master.index == index);
-            let mut cables = self.all.values().filter(is_port).filter(|port| !is_guest(port)).peekable();
-            cables.peek().is_some() && cables.all(|cable| !cable.is_lit())
+            let mut uplinks = self.all.values().filter(is_port).filter(|port| !is_guest(port)).peekable();
+            uplinks.peek().is_some() && uplinks.all(|uplink| !uplink.is_lit())
         })
     }
 
@@ -151,7 +151,7 @@ impl Interfaces {
     }
 
     /// Sets the interfaces to monitor in addition to those that hold addresses.
-    pub fn matter(&mut self, named: BTreeSet<String>) {
+    pub fn set_monitored(&mut self, named: BTreeSet<String>) {
         self.named = named;
     }
 
@@ -174,7 +174,7 @@ impl Interfaces {
 
     /// Updates the health of the monitored interfaces, and returns all faults if they have changed. `holding` maps the
     /// packages' device names to indexes, because an interface may have been renamed.
-    pub fn news(&mut self, holding: &BTreeMap<&str, u32>, now: HolderTime) -> Option<BTreeMap<String, String>> {
+    pub fn take_changes(&mut self, holding: &BTreeMap<&str, u32>, now: HolderTime) -> Option<BTreeMap<String, String>> {
         let names: BTreeSet<&str> = self.named.iter().map(String::as_str).chain(holding.keys().copied()).collect();
         let found: BTreeMap<String, Option<InterfaceFault>> = names
             .into_iter()
@@ -184,43 +184,43 @@ impl Interfaces {
                 (name.to_owned(), self.fault_of(link))
             })
             .collect();
-        let before = self.told();
-        self.standings.retain(|name, _| found.contains_key(name));
+        let before = self.reported();
+        self.health.retain(|name, _| found.contains_key(name));
         for (name, fault) in found {
-            match self.standings.get_mut(&name) {
-                Some(standing) => standing.is(fault, now),
-                None => drop(self.standings.insert(name, Standing::first(fault, now))),
+            match self.health.get_mut(&name) {
+                Some(health) => health.update(fault, now),
+                None => drop(self.health.insert(name, Health::first(fault, now))),
             }
         }
-        let told = self.told();
-        (told != before).then_some(told)
+        let reported = self.reported();
+        (reported != before).then_some(reported)
     }
 
     /// The reported faults, by interface name.
-    pub fn told(&self) -> BTreeMap<String, String> {
-        let told = self.standings.iter().filter(|(_, standing)| standing.is_told);
-        told.filter_map(|(name, standing)| Some((name.clone(), standing.fault.as_ref()?.to_string()))).collect()
+    pub fn reported(&self) -> BTreeMap<String, String> {
+        let reported = self.health.iter().filter(|(_, health)| health.is_reported);
+        reported.filter_map(|(name, health)| Some((name.clone(), health.fault.as_ref()?.to_string()))).collect()
     }
 
-    /// When [`Interfaces::news`] must be called even without an event.
+    /// When [`Interfaces::take_changes`] must be called even without an event.
     pub fn due(&self) -> Option<HolderTime> {
-        self.standings.values().filter_map(Standing::due).min()
+        self.health.values().filter_map(Health::due).min()
     }
 }
 
-impl Standing {
+impl Health {
     /// A fault in the first observation is reported without debouncing.
     fn first(fault: Option<InterfaceFault>, now: HolderTime) -> Self {
-        Self { ill_since: fault.as_ref().map(|_| now), well_since: None, is_told: fault.is_some(), fault }
+        Self { failed_since: fault.as_ref().map(|_| now), recovered_since: None, is_reported: fault.is_some(), fault }
     }
 
-    fn is(&mut self, fault: Option<InterfaceFault>, now: HolderTime) {
+    fn update(&mut self, fault: Option<InterfaceFault>, now: HolderTime) {
         if fault.is_some() {
-            let since = *self.ill_since.get_or_insert(now);
-            self.is_told |= now.since(since) >= SETTLES_AFTER;
-            (self.well_since, self.fault) = (None, fault);
-        } else if self.ill_since.is_some() {
-            let since = *self.well_since.get_or_insert(now);
+            let since = *self.failed_since.get_or_insert(now);
+            self.is_reported |= now.since(since) >= SETTLES_AFTER;
+            (self.recovered_since, self.fault) = (None, fault);
+        } else if self.failed_since.is_some() {
+            let since = *self.recovered_since.get_or_insert(now);
             if now.since(since) >= SETTLES_AFTER {
                 *self = Self::first(None, now);
             }
@@ -228,9 +228,9 @@ impl Standing {
     }
 
     fn due(&self) -> Option<HolderTime> {
-        let since = match (self.ill_since, self.well_since) {
-            (_, Some(well)) => well,
-            (Some(ill), None) if !self.is_told => ill,
+        let since = match (self.failed_since, self.recovered_since) {
+            (_, Some(recovered)) => recovered,
+            (Some(failed), None) if !self.is_reported => failed,
             (Some(_) | None, None) => return None,
         };
         Some(since + SETTLES_AFTER)
@@ -260,63 +260,63 @@ mod tests {
 
     fn with(links: &[Link]) -> Interfaces {
         let mut interfaces = Interfaces::of(links.to_vec());
-        interfaces.matter(["eth0".to_owned()].into());
+        interfaces.set_monitored(["eth0".to_owned()].into());
         interfaces
     }
 
     /// The report at `ms` milliseconds after the start.
-    fn said(interfaces: &mut Interfaces, ms: u64) -> Option<Vec<String>> {
-        let news = interfaces.news(&BTreeMap::new(), HolderTime::from_millis(10_000 + ms))?;
+    fn report_at(interfaces: &mut Interfaces, ms: u64) -> Option<Vec<String>> {
+        let news = interfaces.take_changes(&BTreeMap::new(), HolderTime::from_millis(10_000 + ms))?;
         Some(news.into_iter().map(|(name, why)| format!("{name} {why}")).collect())
     }
 
     #[test]
-    fn a_link_that_blinks_is_never_said_and_one_that_stays_away_is_after_a_second() {
-        let (well, ill) = (link(2, "eth0"), Link { carrier: false, ..link(2, "eth0") });
-        let mut interfaces = with(std::slice::from_ref(&well));
-        assert_eq!((said(&mut interfaces, 0), interfaces.due()), (None, None));
-        interfaces.is(&ill);
-        assert_eq!(said(&mut interfaces, 100), None);
+    fn only_outages_of_at_least_a_second_are_reported() {
+        let (healthy, unhealthy) = (link(2, "eth0"), Link { carrier: false, ..link(2, "eth0") });
+        let mut interfaces = with(std::slice::from_ref(&healthy));
+        assert_eq!((report_at(&mut interfaces, 0), interfaces.due()), (None, None));
+        interfaces.update(&unhealthy);
+        assert_eq!(report_at(&mut interfaces, 100), None);
         assert_eq!(interfaces.due(), Some(HolderTime::from_millis(11_100)));
-        interfaces.is(&well);
-        assert_eq!(said(&mut interfaces, 1000), None);
-        assert_eq!(said(&mut interfaces, 1200), None, "it was back before the second was over");
-        assert_eq!(said(&mut interfaces, 2000), None);
+        interfaces.update(&healthy);
+        assert_eq!(report_at(&mut interfaces, 1000), None);
+        assert_eq!(report_at(&mut interfaces, 1200), None, "it was back before the second was over");
+        assert_eq!(report_at(&mut interfaces, 2000), None);
         assert_eq!(interfaces.due(), None);
-        interfaces.is(&ill);
-        assert_eq!(said(&mut interfaces, 3000), None);
-        assert_eq!(said(&mut interfaces, 4000), Some(vec!["eth0 has no carrier".to_owned()]));
-        assert_eq!((said(&mut interfaces, 4001), interfaces.due()), (None, None));
-        interfaces.is(&well);
-        assert_eq!(said(&mut interfaces, 5000), None, "it may blink again");
-        assert_eq!(said(&mut interfaces, 6000), Some(vec![]));
+        interfaces.update(&unhealthy);
+        assert_eq!(report_at(&mut interfaces, 3000), None);
+        assert_eq!(report_at(&mut interfaces, 4000), Some(vec!["eth0 has no carrier".to_owned()]));
+        assert_eq!((report_at(&mut interfaces, 4001), interfaces.due()), (None, None));
+        interfaces.update(&healthy);
+        assert_eq!(report_at(&mut interfaces, 5000), None, "it may blink again");
+        assert_eq!(report_at(&mut interfaces, 6000), Some(vec![]));
     }
 
     #[test]
-    fn a_link_that_keeps_blinking_is_ill_throughout() {
-        let (well, ill) = (link(2, "eth0"), Link { up: false, ..link(2, "eth0") });
-        let mut interfaces = with(std::slice::from_ref(&well));
+    fn a_flapping_link_stays_unhealthy() {
+        let (healthy, unhealthy) = (link(2, "eth0"), Link { up: false, ..link(2, "eth0") });
+        let mut interfaces = with(std::slice::from_ref(&healthy));
         let mut all = Vec::new();
         for second in 0..5 {
-            interfaces.is(&ill);
-            all.extend(said(&mut interfaces, second * 1000));
-            interfaces.is(&well);
-            all.extend(said(&mut interfaces, second * 1000 + 900));
+            interfaces.update(&unhealthy);
+            all.extend(report_at(&mut interfaces, second * 1000));
+            interfaces.update(&healthy);
+            all.extend(report_at(&mut interfaces, second * 1000 + 900));
         }
         assert_eq!(all, [["eth0 is down"]]);
     }
 
     #[test]
-    fn what_is_ill_or_missing_from_the_beginning_is_said_at_once() {
-        assert_eq!(said(&mut with(&[]), 0), Some(vec!["eth0 does not exist".to_owned()]));
+    fn an_initial_fault_is_reported_immediately() {
+        assert_eq!(report_at(&mut with(&[]), 0), Some(vec!["eth0 does not exist".to_owned()]));
         let mut interfaces = with(&[Link { up: false, carrier: false, ..link(2, "eth0") }]);
-        assert_eq!(said(&mut interfaces, 0), Some(vec!["eth0 is down".to_owned()]));
-        interfaces.matter(BTreeSet::new());
-        assert_eq!(said(&mut interfaces, 1), Some(vec![]), "nobody names it any more");
+        assert_eq!(report_at(&mut interfaces, 0), Some(vec!["eth0 is down".to_owned()]));
+        interfaces.set_monitored(BTreeSet::new());
+        assert_eq!(report_at(&mut interfaces, 1), Some(vec![]), "nobody names it any more");
     }
 
     #[test]
-    fn a_part_of_a_bridge_carries_nothing_and_a_part_of_a_vrf_does() {
+    fn a_bridge_port_is_unusable_but_a_vrf_member_is_usable() {
         let part = |kind: &str| Link { master: Some(Master { index: 7, kind: kind.to_owned() }), ..link(2, "eth0") };
         let fault = |part: Link| {
             let interfaces = with(&[part, Link { table: Some(10), ..link(7, "br0") }]);
@@ -329,14 +329,14 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_that_was_renamed_under_its_address_is_judged_as_it_is_now() {
+    fn a_renamed_interface_is_tracked_by_index() {
         let mut interfaces = with(&[link(2, "lan0")]);
         let holding = BTreeMap::from([("eth0", 2)]);
-        assert_eq!(interfaces.news(&holding, HolderTime::from_millis(1)), None);
+        assert_eq!(interfaces.take_changes(&holding, HolderTime::from_millis(1)), None);
     }
 
     #[test]
-    fn a_bridge_whose_cables_are_dark_carries_nothing_whatever_guests_are_plugged_in() {
+    fn a_bridge_without_a_live_uplink_is_down_despite_guests() {
         let port = |index, kind: &str, carrier| Link {
             kind: kind.to_owned(),
             carrier,
@@ -355,19 +355,19 @@ mod tests {
     }
 
     #[test]
-    fn a_vlan_on_a_bridge_is_cut_off_and_speaks_anew_with_it() {
-        let cable = |carrier| Link {
+    fn a_vlan_on_a_bridge_follows_the_bridges_uplink() {
+        let uplink = |carrier| Link {
             carrier,
             master: Some(Master { index: 7, kind: "bridge".to_owned() }),
             ..link(2, "bond0")
         };
-        let of = |cable: Link| {
+        let of = |uplink: Link| {
             let vlan = Link { kind: "vlan".to_owned(), below: Some(7), ..link(8, "br0.10") };
-            Interfaces::of(vec![cable, Link { kind: "bridge".to_owned(), ..link(7, "br0") }, vlan, link(9, "eth9")])
+            Interfaces::of(vec![uplink, Link { kind: "bridge".to_owned(), ..link(7, "br0") }, vlan, link(9, "eth9")])
         };
-        let (dark, lit) = (of(cable(false)), of(cable(true)));
+        let (dark, lit) = (of(uplink(false)), of(uplink(true)));
         assert_eq!(dark.fault_of(dark.named("br0.10")), Some(InterfaceFault::NoCarrier));
         assert_eq!(lit.fault_of(lit.named("br0.10")), None);
-        assert_eq!([7, 8, 9, 2].map(|upper| lit.leaves_by(upper, &cable(true))), [true, true, false, false]);
+        assert_eq!([7, 8, 9, 2].map(|upper| lit.leaves_by(upper, &uplink(true))), [true, true, false, false]);
     }
 }

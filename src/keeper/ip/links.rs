@@ -11,7 +11,7 @@ use nix::errno::Errno;
 
 use super::IpEvent;
 use super::announcing::Announcing;
-use super::start::settle;
+use super::start::use_send_only_tap;
 use super::worker::{Held, Phase, Worker};
 use crate::engine::HolderTime;
 use crate::host::netlink::nft::Seat;
@@ -19,37 +19,37 @@ use crate::host::netlink::route::{Address, Link, host_prefix};
 use crate::host::netlink::watch::Change;
 use crate::keeper_protocol::Place;
 
-/// An address that is deleted more often than this within [`PUT_BACK_WITHIN`] is abandoned.
-const PUT_BACK_MAX: u32 = 20;
-const PUT_BACK_WITHIN: Duration = Duration::from_mins(1);
+/// An address that is deleted more often than this within [`RESTORE_WINDOW`] is abandoned.
+const RESTORES_MAX: u32 = 20;
+const RESTORE_WINDOW: Duration = Duration::from_mins(1);
 
 /// How long an interface may reject an address. A restarting network manager briefly disables IPv6.
-const TAKES_NONE_WITHIN: Duration = Duration::from_secs(5);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Retry delay after listing the interfaces has failed.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const LIST_RETRY: Duration = Duration::from_secs(1);
 
 /// Rate limit for restoring an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct PutBack {
+pub(super) struct RestoreLimit {
     since: HolderTime,
     times: u32,
 }
 
-impl PutBack {
+impl RestoreLimit {
     /// Counts a restore. Returns false if the limit is exceeded.
-    fn again(&mut self, now: HolderTime) -> bool {
-        if now.since(self.since) >= PUT_BACK_WITHIN {
+    fn try_count(&mut self, now: HolderTime) -> bool {
+        if now.since(self.since) >= RESTORE_WINDOW {
             *self = Self { since: now, times: 0 };
         }
         self.times += 1;
-        self.times <= PUT_BACK_MAX
+        self.times <= RESTORES_MAX
     }
 }
 
 impl Worker {
     /// Applies a batch of netlink events, and then reconciles with the kernel at most once.
     pub fn links_changed(&mut self, changes: Vec<Change>) {
-        let mut in_doubt = false;
+        let mut needs_reconcile = false;
         let is_readdressed = changes.iter().any(|change| match change {
             Change::AddressNew(address) | Change::AddressGone(address) => !address.ours,
             other => matches!(other, Change::Missed),
@@ -59,23 +59,23 @@ impl Worker {
         }
         for change in changes {
             match change {
-                Change::Link(link) => in_doubt |= self.link_is(&link, false),
-                Change::Moved(link) => in_doubt |= self.link_is(&link, true),
+                Change::Link(link) => needs_reconcile |= self.link_updated(&link, false),
+                Change::Moved(link) => needs_reconcile |= self.link_updated(&link, true),
                 Change::LinkGone { index } => self.link_gone(index),
-                Change::AddressNew(address) => in_doubt |= self.is_another_here(&address),
+                Change::AddressNew(address) => needs_reconcile |= self.affects_routes(&address),
                 Change::AddressGone(address) => {
                     let is_it = |held: &Held| (held.ip.address, held.link.index) == (address.ip, address.index);
-                    in_doubt |= self.held.values().any(is_it) || self.is_another_here(&address);
+                    needs_reconcile |= self.held.values().any(is_it) || self.affects_routes(&address);
                 }
                 Change::RouteGone { index } => {
-                    in_doubt |= self.routes.iter().any(|route| route.index == index)
+                    needs_reconcile |= self.routes.iter().any(|route| route.index == index)
                         || self.held.values().any(|held| held.link.index == index && !held.options.routes.is_empty());
                 }
-                Change::Missed => in_doubt = true,
+                Change::Missed => needs_reconcile = true,
             }
         }
-        if in_doubt {
-            self.compare();
+        if needs_reconcile {
+            self.reconcile();
         }
     }
 
@@ -88,23 +88,23 @@ impl Worker {
     }
 
     /// Reports the set of failed interfaces if it has changed.
-    pub fn tell_of_interfaces(&mut self) {
+    pub fn report_interfaces(&mut self) {
         let holding: BTreeMap<&str, u32> =
             self.held.values().map(|held| (held.ip.device.as_str(), held.link.index)).collect();
-        let (now, before) = (self.clock.now(), self.interfaces.told());
-        let Some(dead) = self.interfaces.news(&holding, now) else { return };
+        let (now, before) = (self.clock.now(), self.interfaces.reported());
+        let Some(dead) = self.interfaces.take_changes(&holding, now) else { return };
         for (place, held) in self.held.iter().filter(|(_, held)| !before.contains_key(&held.ip.device)) {
             if let Some(why) = dead.get(&held.ip.device) {
                 let text = format!("{} {why}: clients cannot reach {}", held.ip.device, held.ip.address);
                 self.note(Some(&place.package), text);
             }
         }
-        self.say(IpEvent::DeadInterfaces(dead));
+        self.emit(IpEvent::DeadInterfaces(dead));
     }
 
     /// Whether this is one of the node's own subnet addresses on an interface with a floating address, and so may
     /// affect the routes.
-    fn is_another_here(&self, address: &Address) -> bool {
+    fn affects_routes(&self, address: &Address) -> bool {
         !address.ours
             && address.prefix < host_prefix(address.ip)
             && self.held.values().any(|held| held.link.index == address.index)
@@ -116,9 +116,9 @@ impl Worker {
 
     /// Handles a link update and returns whether reconciliation is needed. `moved` forces announcements even if the
     /// link looks unchanged, as after a bond failover or a VM migration.
-    fn link_is(&mut self, link: &Link, moved: bool) -> bool {
+    fn link_updated(&mut self, link: &Link, moved: bool) -> bool {
         let old = self.interfaces.at(link.index).cloned();
-        self.interfaces.is(link);
+        self.interfaces.update(link);
         if old.as_ref() == Some(link) && !moved {
             return false;
         }
@@ -126,19 +126,23 @@ impl Worker {
         if let Some(old) = old.as_ref().filter(|old| old.name != link.name && !places.is_empty()) {
             self.hook_again(&old.name, link, &places);
         }
-        let well = |link: &Link| self.interfaces.fault_of(Some(link)).is_none();
-        let speaks_anew = well(link) && (moved || old.as_ref().is_none_or(|old| !well(old) || old.mac != link.mac));
+        let healthy = |link: &Link| self.interfaces.fault_of(Some(link)).is_none();
+        let link_changed =
+            healthy(link) && (moved || old.as_ref().is_none_or(|old| !healthy(old) || old.mac != link.mac));
         // A bridge does not propagate the failover of a bond below it.
-        let other_way = link.is_lit() && (moved || old.as_ref().is_some_and(|old| !old.is_lit()));
+        let uplink_changed = link.is_lit() && (moved || old.as_ref().is_some_and(|old| !old.is_lit()));
         let now = self.now();
         for held in self.held.values_mut() {
             let is_its_own = held.link.index == link.index;
             if is_its_own {
                 held.link = link.clone();
             }
-            let is_heard_anew =
-                if is_its_own { speaks_anew } else { other_way && self.interfaces.leaves_by(held.link.index, link) };
-            if matches!(held.phase, Phase::Up(_)) && is_heard_anew {
+            let needs_announcement = if is_its_own {
+                link_changed
+            } else {
+                uplink_changed && self.interfaces.leaves_by(held.link.index, link)
+            };
+            if matches!(held.phase, Phase::Up(_)) && needs_announcement {
                 held.phase = Phase::Up(Announcing::begin(now));
             }
         }
@@ -149,7 +153,7 @@ impl Worker {
 
     /// Handles the removal of an interface. Its active addresses stay held and are restored if it returns.
     fn link_gone(&mut self, index: u32) {
-        self.interfaces.is_gone(index);
+        self.interfaces.remove(index);
         self.routes.retain(|route| route.index != index);
         let places = self.places_on(index);
         if places.is_empty() {
@@ -159,7 +163,7 @@ impl Worker {
             match self.held.get_mut(place) {
                 Some(held) if held.is_up() => {
                     // Clear the index, which the kernel may reuse.
-                    (held.phase, held.link.index, held.tap) = (Phase::Away { until: None }, 0, None);
+                    (held.phase, held.link.index, held.tap) = (Phase::Detached { until: None }, 0, None);
                 }
                 Some(_) => self.lapse(place, "the address's interface was removed"),
                 None => {}
@@ -174,73 +178,73 @@ impl Worker {
     }
 
     /// Reconciles the held addresses and their routes with the kernel's state.
-    pub fn compare(&mut self) {
+    pub fn reconcile(&mut self) {
         let (links, addresses) = match (self.route.links(), self.route.addresses()) {
             (Ok(links), Ok(addresses)) => (links, addresses),
             (Err(e), _) | (_, Err(e)) => {
-                self.put_off();
+                self.postpone_restores();
                 return self.note(None, format!("cannot read the state of network interfaces after a change: {e}"));
             }
         };
         let gone: Vec<u32> = self.interfaces.indexes().filter(|i| links.iter().all(|link| link.index != *i)).collect();
         gone.into_iter().for_each(|index| self.link_gone(index));
         for link in &links {
-            self.link_is(link, false);
+            self.link_updated(link, false);
         }
         let there: BTreeSet<_> = addresses.iter().map(|address| (address.ip, address.index)).collect();
         let is_missing = |held: &Held| held.is_up() && !there.contains(&(held.ip.address, held.link.index));
         let missing = self.held.iter().filter(|(_, held)| is_missing(held)).map(|(place, _)| place.clone());
         for place in missing.collect::<Vec<_>>() {
-            self.is_missing(&place, &links);
+            self.restore_missing(&place, &links);
         }
-        self.mind_routes(&addresses, None, true);
+        self.sync_subnet_routes(&addresses, None, true);
         self.restore_listed_routes();
     }
 
     /// Postpones pending retries, which would otherwise fail in a tight loop.
-    fn put_off(&mut self) {
+    fn postpone_restores(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
-            if let Phase::Away { until: Some(until) } = &mut held.phase {
-                *until = (*until).max(now + LOOK_AGAIN_AFTER);
+            if let Phase::Detached { until: Some(until) } = &mut held.phase {
+                *until = (*until).max(now + LIST_RETRY);
             }
         }
     }
 
     /// Restores a held address that is missing from its interface, or waits for the interface.
-    fn is_missing(&mut self, place: &Place, links: &[Link]) {
+    fn restore_missing(&mut self, place: &Place, links: &[Link]) {
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
-        let (away, address) = (held.phase, held.ip.address);
-        let was_away = matches!(away, Phase::Away { .. });
+        let (previous, address) = (held.phase, held.ip.address);
+        let was_detached = matches!(previous, Phase::Detached { .. });
         let Some(link) = links.iter().find(|link| link.up && (link.index == held.link.index || held.awaits(link)))
         else {
-            held.phase = Phase::Away { until: None };
+            held.phase = Phase::Detached { until: None };
             return;
         };
         let device = &link.name;
-        if !was_away && !held.put_back.again(now) {
+        if !was_detached && !held.restores.try_count(now) {
             let why = format!(
-                "another process keeps deleting the address from {device} ({PUT_BACK_MAX} times within \
-                 {PUT_BACK_WITHIN:?}); configure the network manager to ignore floating IPs"
+                "another process keeps deleting the address from {device} ({RESTORES_MAX} times within \
+                 {RESTORE_WINDOW:?}); configure the network manager to ignore floating IPs"
             );
             return self.lapse(place, &why);
         }
         if let Err(why) = self.set_again(place, link) {
-            let until = match away {
-                Phase::Away { until: Some(until) } => until,
-                _ => now + TAKES_NONE_WITHIN,
+            let until = match previous {
+                Phase::Detached { until: Some(until) } => until,
+                _ => now + RESTORE_TIMEOUT,
             };
             if until <= now {
                 return self
                     .lapse(place, &format!("the address disappeared from {device} and cannot be restored: {why}"));
             }
             if let Some(held) = self.held.get_mut(place) {
-                held.phase = Phase::Away { until: Some(until) };
+                held.phase = Phase::Detached { until: Some(until) };
             }
             return;
         }
-        let text = if was_away {
+        let text = if was_detached {
             format!("{device} is available again, and {address} was restored")
         } else {
             format!(
@@ -273,7 +277,7 @@ impl Worker {
         let now = self.now();
         if let Some(held) = self.held.get_mut(place) {
             (held.link, held.phase) = (link.clone(), Phase::Up(Announcing::begin(now)));
-            settle(held, &self.closer);
+            use_send_only_tap(held, &self.closer);
         }
         Ok(())
     }
@@ -284,11 +288,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_put_back_unless_somebody_keeps_deleting_it() {
-        let mut put_back = PutBack::default();
+    fn restoring_an_address_is_rate_limited() {
+        let mut restores = RestoreLimit::default();
         let at = |ms: u64| HolderTime::from_millis(100_000 + ms);
-        assert!((0..20).all(|n| put_back.again(at(n))));
-        assert!(!put_back.again(at(21)));
-        assert!(put_back.again(at(60_001)), "a minute later it may be somebody else");
+        assert!((0..20).all(|n| restores.try_count(at(n))));
+        assert!(!restores.try_count(at(21)));
+        assert!(restores.try_count(at(60_001)), "a minute later it may be somebody else");
     }
 }

@@ -11,7 +11,7 @@ pub(super) struct Loss {
     pub grant: u64,
     pub cause: Cause,
     /// The lease was still valid, so the element was immediately recreated under the same grant number.
-    pub mended: bool,
+    pub restored: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) enum Cause {
 pub(super) struct Facts {
     pub now: HolderTime,
     /// When the renewer last checked the element.
-    pub looked_at: HolderTime,
+    pub checked_at: HolderTime,
     /// The duration of the failed renewal; zero if there was none.
     pub transaction: Duration,
     /// The longest transaction ever seen.
@@ -53,7 +53,7 @@ impl Cause {
     /// Infers why the element was lost. A stall or slow transaction is blamed only if it took at least a third of a
     /// slice, that is, two renewal intervals.
     pub fn of(facts: Facts, pace: &Pace) -> Self {
-        let pause = facts.now.since(facts.looked_at).saturating_sub(facts.transaction);
+        let pause = facts.now.since(facts.checked_at).saturating_sub(facts.transaction);
         if facts.transaction >= pace.slice / 3 && facts.transaction >= pause {
             Cause::HeldUp { transaction: facts.transaction, longest: facts.longest }
         } else if pause >= pace.slice / 3 {
@@ -66,7 +66,7 @@ impl Cause {
     }
 
     /// The message for `status` and the log.
-    pub fn sentence(&self) -> String {
+    pub fn message(&self) -> String {
         match self {
             Cause::NoLease => "this node lost its lease; the address was blocked immediately".into(),
             Cause::LeaseRanOut => {
@@ -105,13 +105,13 @@ mod tests {
 
     fn cause(looked_ago: u64, transaction: u64, left: u64) -> Cause {
         let now = HolderTime::from_millis(10_000);
-        let (looked_at, until) = (now.back(MS(looked_ago)), now + MS(left));
-        let facts = Facts { now, looked_at, transaction: MS(transaction), longest: MS(700), until };
+        let (checked_at, until) = (now.back(MS(looked_ago)), now + MS(left));
+        let facts = Facts { now, checked_at, transaction: MS(transaction), longest: MS(700), until };
         Cause::of(facts, &Pace::of(Millis(1500)))
     }
 
     #[test]
-    fn an_element_that_is_gone_is_explained_by_what_took_the_time() {
+    fn the_cause_is_inferred_from_the_timings() {
         assert_eq!(cause(640, 630, 800), Cause::HeldUp { transaction: MS(630), longest: MS(700) });
         assert_eq!(cause(900, 1, 500), Cause::Paused { pause: MS(899) });
         assert_eq!(cause(30, 0, 60), Cause::LeaseRanOut);
@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn another_transaction_is_named_with_how_long_it_took_and_what_to_do() {
-        let text = cause(640, 630, 800).sentence();
+    fn a_delayed_renewal_is_reported_with_durations_and_a_remedy() {
+        let text = cause(640, 630, 800).message();
         assert!(text.contains("630ms") && text.contains("700ms") && text.contains("longer lease"), "{text}");
     }
 }

@@ -20,12 +20,13 @@
 //! with IFA_PROTO, so that a new keeper can find leftovers.
 
 mod adopt;
+mod announce;
 mod announcing;
-mod claim;
 mod cleanup;
 mod closer;
+mod conflicts;
 mod connections;
-mod contest;
+mod guard_lock;
 mod interfaces;
 mod links;
 mod loss;
@@ -37,7 +38,6 @@ mod routes;
 mod start;
 mod stop;
 mod subnets;
-mod voice;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -244,12 +244,12 @@ impl IpWorker {
                 move |loss| signal(losses.send(loss).is_ok(), &wake)
             }),
         )?;
-        let tell = Box::new({
+        let on_event = Box::new({
             let ready = Arc::clone(&ready);
             move |event| signal(event_sender.send(event).is_ok(), &ready)
         });
         let inboxes = worker::Inboxes { orders: order_inbox, losses: loss_inbox, wake: Arc::clone(&wake) };
-        let mut worker = worker::Worker::open(&setup, inboxes, renewer.caller(), tell)?;
+        let mut worker = worker::Worker::open(&setup, inboxes, renewer.caller(), on_event)?;
         let on_thread = Arc::clone(&setup.on_thread);
         let thread = thread::Builder::new()
             .name("pkgctl-ip".into())

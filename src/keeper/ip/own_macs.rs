@@ -16,14 +16,14 @@ impl<'a> OwnMacs<'a> {
     }
 
     /// Whether an active interface in this network namespace has `mac`. False if the interfaces cannot be listed.
-    pub fn have(&mut self, mac: Mac) -> bool {
+    pub fn contains(&mut self, mac: Mac) -> bool {
         let route = &mut *self.route;
-        self.known.get_or_insert_with(|| of(&route.links().unwrap_or_default())).contains(&mac)
+        self.known.get_or_insert_with(|| active_macs(&route.links().unwrap_or_default())).contains(&mac)
     }
 }
 
 /// Excludes interfaces that are down or do no neighbour discovery, because they cannot have sent the packet.
-fn of(links: &[Link]) -> Vec<Mac> {
+fn active_macs(links: &[Link]) -> Vec<Mac> {
     let speaking = links.iter().filter(|link| link.up && link.speaks());
     speaking.filter_map(|link| <[u8; 6]>::try_from(&link.mac[..]).ok().map(Mac)).collect()
 }
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_interfaces_that_can_speak_on_a_network_are_our_own_voice() {
+    fn only_active_interfaces_with_neighbours_count() {
         let link = |last: u8, up, resolves| Link {
             index: u32::from(last),
             name: format!("eth{last}"),
@@ -49,7 +49,7 @@ mod tests {
         };
         let no_mac = Link { mac: Vec::new(), ..link(4, true, true) };
         let links = [link(0, true, true), link(1, true, true), link(2, false, true), link(3, true, false), no_mac];
-        assert_eq!(of(&links), [Mac([2, 0, 0, 0, 0, 0]), Mac([2, 0, 0, 0, 0, 1])]);
-        assert_eq!(of(&[]), []);
+        assert_eq!(active_macs(&links), [Mac([2, 0, 0, 0, 0, 0]), Mac([2, 0, 0, 0, 0, 1])]);
+        assert_eq!(active_macs(&[]), []);
     }
 }

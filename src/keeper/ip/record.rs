@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_life_reads_what_an_earlier_one_wrote_and_only_of_this_boot() {
+    fn the_record_survives_a_restart_but_not_a_reboot() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("addresses.json");
         let ip = "10.0.0.100".parse().unwrap();

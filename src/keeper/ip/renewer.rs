@@ -38,15 +38,15 @@ pub(super) enum GrantError {
 }
 
 enum Call {
-    Grant { standing: Standing, reply: SyncSender<Result<u64, GrantError>> },
+    Grant { existing: ExistingElement, reply: SyncSender<Result<u64, GrantError>> },
     Revoke { reply: SyncSender<Result<(), BatchError>> },
-    Look,
+    LeaseChanged,
     End,
 }
 
 /// The element that a grant expects to find in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum ExistingElement {
     /// This thread's element, if it has granted one.
     Ours,
     /// None, because the tables were recreated.
@@ -88,22 +88,22 @@ impl Renewer {
         let port = nft.port();
         let (calls, inbox) = mpsc::sync_channel(CALLS_MAX);
         let shared = Arc::new(Shared::default());
-        let looked_at = setup.clock.now();
-        let mut keep = Keep {
+        let checked_at = setup.clock.now();
+        let mut state = RenewerState {
             nft,
             clock: setup.clock.clone(),
             shared: Arc::clone(&shared),
             lost,
             open: None,
             grants: 0,
-            looked_at,
+            checked_at,
         };
         let on_thread = Arc::clone(&setup.on_thread);
         let thread = thread::Builder::new()
             .name(RENEWER.into())
             .spawn(move || {
                 on_thread(RENEWER);
-                keep.run(&inbox);
+                state.run(&inbox);
             })
             .map_err(|e| IpError::thread(&e))?;
         Ok(Self { caller: Caller { calls, shared, port }, thread: Some(thread) })
@@ -117,7 +117,7 @@ impl Renewer {
     /// Updates the lease without blocking. If the queue is full, the thread is about to wake anyway.
     pub fn set_lease(&self, lease: Option<Lease>) {
         *self.caller.shared.lease.lock().unwrap_or_else(PoisonError::into_inner) = lease;
-        let _ = self.caller.calls.try_send(Call::Look);
+        let _ = self.caller.calls.try_send(Call::LeaseChanged);
     }
 
     /// The longest transaction seen.
@@ -148,23 +148,23 @@ impl Caller {
 
     /// Ensures that the lease element exists. Returns the grant number, which stays the same while it does.
     pub fn grant(&self) -> Result<u64, GrantError> {
-        self.ask_for_grant(Standing::Ours)
+        self.ask_for_grant(ExistingElement::Ours)
     }
 
     /// Grants an element after the tables were recreated. The new number makes pending reports about the old element
     /// obsolete.
     pub fn grant_again(&self) -> Result<u64, GrantError> {
-        self.ask_for_grant(Standing::Gone)
+        self.ask_for_grant(ExistingElement::Gone)
     }
 
     /// Atomically replaces the previous binary's element after an in-place upgrade, so that no traffic is blocked.
     pub fn grant_in_place(&self) -> Result<u64, GrantError> {
-        self.ask_for_grant(Standing::Inherited)
+        self.ask_for_grant(ExistingElement::Inherited)
     }
 
-    fn ask_for_grant(&self, standing: Standing) -> Result<u64, GrantError> {
+    fn ask_for_grant(&self, existing: ExistingElement) -> Result<u64, GrantError> {
         let (reply, answer) = mpsc::sync_channel(1);
-        self.calls.send(Call::Grant { standing, reply }).map_err(|_| GrantError::Ended)?;
+        self.calls.send(Call::Grant { existing, reply }).map_err(|_| GrantError::Ended)?;
         answer.recv().unwrap_or(Err(GrantError::Ended))
     }
 
@@ -185,36 +185,36 @@ struct Opened {
 }
 
 /// The thread's state.
-struct Keep {
+struct RenewerState {
     nft: Nft,
     clock: Clock,
     shared: Arc<Shared>,
     lost: Box<dyn Fn(Loss) + Send>,
     open: Option<Opened>,
     grants: u64,
-    looked_at: HolderTime,
+    checked_at: HolderTime,
 }
 
-impl Keep {
+impl RenewerState {
     fn run(&mut self, inbox: &Receiver<Call>) {
         loop {
-            let wait = self.look();
+            let wait = self.tick();
             match inbox.recv_timeout(wait) {
-                Ok(Call::Grant { standing, reply }) => drop(reply.send(self.grant(standing))),
+                Ok(Call::Grant { existing, reply }) => drop(reply.send(self.grant(existing))),
                 Ok(Call::Revoke { reply }) => {
                     self.open = None;
-                    let _ = reply.send(self.shut());
+                    let _ = reply.send(self.delete_element());
                 }
-                Ok(Call::Look) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(Call::LeaseChanged) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Call::End) | Err(RecvTimeoutError::Disconnected) => return,
             }
         }
     }
 
     /// Renews if it is due; returns how long to wait.
-    fn look(&mut self) -> Duration {
-        let next_look = match self.shared.lease() {
-            Some(lease) => self.look_at_element(&lease),
+    fn tick(&mut self) -> Duration {
+        let next_check = match self.shared.lease() {
+            Some(lease) => self.check_element(&lease),
             None => {
                 if self.open.is_some() {
                     self.lose(Cause::NoLease);
@@ -222,12 +222,12 @@ impl Keep {
                 None
             }
         };
-        self.looked_at = self.clock.now();
-        next_look.map_or(IDLE, |next| next.since(self.looked_at).min(IDLE))
+        self.checked_at = self.clock.now();
+        next_check.map_or(IDLE, |next| next.since(self.checked_at).min(IDLE))
     }
 
     /// Returns the time of the next check; `None` if there is no element.
-    fn look_at_element(&mut self, lease: &Lease) -> Option<HolderTime> {
+    fn check_element(&mut self, lease: &Lease) -> Option<HolderTime> {
         let opened = self.open.as_ref()?;
         let pace = Pace::of(lease.ttl);
         let now = self.clock.now();
@@ -273,25 +273,25 @@ impl Keep {
     /// acknowledged after its bound. If the lease is still valid, a new element unblocks the addresses and their
     /// connections survive.
     fn lose(&mut self, cause: Cause) {
-        let _ = self.shut();
+        let _ = self.delete_element();
         let Some(Opened { grant, .. }) = self.open.take() else { return };
         self.open = self.first_grant(element::grant).ok().map(|slice| Opened { grant, slice });
-        (self.lost)(Loss { grant, cause, mended: self.open.is_some() });
+        (self.lost)(Loss { grant, cause, restored: self.open.is_some() });
     }
 
     fn cause(&self, now: HolderTime, transaction: Duration, lease: &Lease, pace: &Pace) -> Cause {
         let longest = Duration::from_nanos(self.shared.longest_ns.load(Ordering::Relaxed));
-        Cause::of(Facts { now, looked_at: self.looked_at, transaction, longest, until: lease.until }, pace)
+        Cause::of(Facts { now, checked_at: self.checked_at, transaction, longest, until: lease.until }, pace)
     }
 
-    fn grant(&mut self, standing: Standing) -> Result<u64, GrantError> {
-        if let Some(opened) = self.open.filter(|_| standing == Standing::Ours) {
+    fn grant(&mut self, existing: ExistingElement) -> Result<u64, GrantError> {
+        if let Some(opened) = self.open.filter(|_| existing == ExistingElement::Ours) {
             return Ok(opened.grant);
         }
         self.open = None;
-        let slice = match standing {
-            Standing::Ours | Standing::Gone => self.first_grant(element::grant)?,
-            Standing::Inherited => self.first_grant(element::replace)?,
+        let slice = match existing {
+            ExistingElement::Ours | ExistingElement::Gone => self.first_grant(element::grant)?,
+            ExistingElement::Inherited => self.first_grant(element::replace)?,
         };
         self.grants += 1;
         self.open = Some(Opened { grant: self.grants, slice });
@@ -320,7 +320,7 @@ impl Keep {
                 Err(BatchError::Unknown(_)) => {}
                 Err(e @ (BatchError::Refused(_) | BatchError::RefusedWhole(_))) => return Err(GrantError::Kernel(e)),
             }
-            self.shut().map_err(GrantError::Kernel)?;
+            self.delete_element().map_err(GrantError::Kernel)?;
         }
         Err(GrantError::Paused)
     }
@@ -332,7 +332,7 @@ impl Keep {
     }
 
     /// Deletes the element from every table. A missing element is not an error.
-    fn shut(&mut self) -> Result<(), BatchError> {
+    fn delete_element(&mut self) -> Result<(), BatchError> {
         let mut outcome = Ok(());
         for batch in element::revoke() {
             match self.commit(&batch) {

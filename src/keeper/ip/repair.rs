@@ -13,7 +13,7 @@ impl Worker {
             return;
         }
         if self.shape.is_empty() {
-            return self.take_copies_away();
+            return self.remove_stale_tables();
         }
         let began = self.now();
         // Tables that cannot be read are rebuilt too.
@@ -41,7 +41,7 @@ impl Worker {
 
     /// Removes guard tables that came from a saved ruleset, for example at boot. No address is guarded now, so nothing
     /// else would remove them.
-    fn take_copies_away(&mut self) {
+    fn remove_stale_tables(&mut self) {
         if self.nft.tables().is_ok_and(|tables| tables.is_empty()) {
             return;
         }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use super::AddressAction;
+use super::announce::announce;
 use super::announcing::Announcing;
 use super::closer::Closer;
 use super::interfaces::{InterfaceFault, Interfaces};
-use super::links::PutBack;
-use super::voice::announce;
+use super::links::RestoreLimit;
 use super::worker::{Held, Phase, Worker, probe_failed};
 use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::{Address, Link, host_prefix, no_interface_on};
@@ -57,8 +57,8 @@ impl Worker {
             }
             None => {}
         }
-        match self.set(&place, &ip, options, vacated) {
-            Ok(()) => self.is_set(&place),
+        match self.configure_blocked(&place, &ip, options, vacated) {
+            Ok(()) => self.report_set(&place),
             Err(why) => self.failed(&place, AddressAction::Up, why),
         }
     }
@@ -79,22 +79,28 @@ impl Worker {
     fn retry_stuck(&mut self) {
         let stuck = self.held.iter().filter(|(_, held)| matches!(held.phase, Phase::Stuck { .. }));
         for place in stuck.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
-            let _ = self.take_away(&place);
+            let _ = self.remove_address(&place);
         }
     }
 
     /// Performs all steps before the first probe, and rolls them back on an error.
-    fn set(&mut self, place: &Place, ip: &IpResource, options: IpOptions, vacated: bool) -> Result<(), String> {
+    fn configure_blocked(
+        &mut self,
+        place: &Place,
+        ip: &IpResource,
+        options: IpOptions,
+        vacated: bool,
+    ) -> Result<(), String> {
         self.check_free(place, ip)?;
-        if !self.claim()? {
+        if !self.acquire_guard_lock()? {
             return Err(ANOTHER_KEEPER.to_owned());
         }
         let (link, is_reached) = self.usable_link(&ip.device)?;
-        let others = self.absent(ip)?;
+        let others = self.check_absent(ip)?;
         let tap = match link.speaks() && is_reached && options.announce.is_arp() {
             true => {
                 let tap = Tap::open(link.index, ip.address, Hears::BeforeTheGuard);
-                Some(self.closer.mind(tap.map_err(|e| probe_failed(ip, &link.name, &e))?))
+                Some(self.closer.wrap(tap.map_err(|e| probe_failed(ip, &link.name, &e))?))
             }
             false => None,
         };
@@ -104,20 +110,20 @@ impl Worker {
         next.addresses.insert(ip.address, Seat { device: link.index, path });
         let index = link.index;
         let sent = if vacated { PROBES.len() } else { 0 };
-        let (phase, put_back) = (Phase::Probing { sent, due: self.now() }, PutBack::default());
+        let (phase, restores) = (Phase::Probing { sent, due: self.now() }, RestoreLimit::default());
         let label = options.label.clone();
-        let held = Held { ip: ip.clone(), options, link, tap, phase, conflict_noted: None, contest: None, put_back };
+        let held = Held { ip: ip.clone(), options, link, tap, phase, conflict_noted: None, conflict: None, restores };
         self.held.insert(place.clone(), held);
         if let Err(e) = self.reshape(next) {
             self.forget(place);
             return Err(format!("{} cannot be guarded: {e}; nothing was started", ip.address));
         }
         if let Err(why) = self.add_address(ip, index, label.as_deref()) {
-            self.take_rules_away(place);
+            self.remove_rules(place);
             self.forget(place);
             return Err(why);
         }
-        self.mind_routes(&others, None, false);
+        self.sync_subnet_routes(&others, None, false);
         // An interface that is down takes no routes, and gets them when it comes up.
         if let Some(why) = self.add_listed_routes(place).err().filter(|_| is_reached) {
             return Err(self.undo_start(place, why));
@@ -172,7 +178,7 @@ impl Worker {
 
     /// Fails if a local interface already has the address, where it would outlive the lease unguarded. Probes cannot
     /// detect this, because they ignore local interfaces. Otherwise returns all local addresses.
-    fn absent(&mut self, ip: &IpResource) -> Result<Vec<Address>, String> {
+    fn check_absent(&mut self, ip: &IpResource) -> Result<Vec<Address>, String> {
         let all = self.route.addresses().map_err(|e| format!("cannot list addresses: {e}; nothing was started"))?;
         let Some(found) = all.iter().find(|address| address.ip == ip.address) else { return Ok(all) };
         let links = self.route.links().unwrap_or_default();
@@ -204,9 +210,9 @@ impl Worker {
     pub fn probe_further(&mut self, place: &Place, sent: usize) {
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
-        let Some(tap) = &held.tap else { return self.admit(place) };
+        let Some(tap) = &held.tap else { return self.activate(place) };
         if sent == PROBES.len() {
-            return self.admit(place);
+            return self.activate(place);
         }
         match tap.probe() {
             Ok(()) => {
@@ -215,15 +221,15 @@ impl Worker {
             }
             Err(e) => {
                 let why = probe_failed(&held.ip, &held.link.name, &e);
-                self.give_up_start(place, why);
+                self.fail_start(place, why);
             }
         }
     }
 
     /// Unblocks and announces the address.
-    fn admit(&mut self, place: &Place) {
+    fn activate(&mut self, place: &Place) {
         if let Err(why) = self.open_path(place) {
-            return self.give_up_start(place, why);
+            return self.fail_start(place, why);
         }
         let now = self.now();
         if let Some(held) = self.held.get_mut(place) {
@@ -231,7 +237,7 @@ impl Worker {
             announcing.take_due(now);
             announce(held, &self.renewer, &self.clock);
             held.phase = Phase::Up(announcing);
-            settle(held, &self.closer);
+            use_send_only_tap(held, &self.closer);
         }
         self.done(place, AddressAction::Up);
     }
@@ -250,14 +256,14 @@ impl Worker {
     }
 
     /// Rolls back a start and reports the failure.
-    pub fn give_up_start(&mut self, place: &Place, why: String) {
+    pub fn fail_start(&mut self, place: &Place, why: String) {
         let why = self.undo_start(place, why);
         self.failed(place, AddressAction::Up, why);
     }
 
     /// Removes the address, and appends any cleanup error to `why`.
     fn undo_start(&mut self, place: &Place, why: String) -> String {
-        match self.take_away(place) {
+        match self.remove_address(place) {
             Ok(()) => why,
             Err(left) => format!("{why}. Cleanup also failed: {left}"),
         }
@@ -290,11 +296,11 @@ fn remedy(fault: &InterfaceFault) -> String {
 }
 
 /// Replaces the probing tap with one that only sends. `conflicts` detects later duplicates.
-pub(super) fn settle(held: &mut Held, closer: &Closer) {
+pub(super) fn use_send_only_tap(held: &mut Held, closer: &Closer) {
     if held.link.speaks()
         && held.options.announce.is_arp()
         && let Ok(tap) = Tap::sending(held.link.index, held.ip.address)
     {
-        held.tap = Some(closer.mind(tap));
+        held.tap = Some(closer.wrap(tap));
     }
 }

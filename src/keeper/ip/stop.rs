@@ -22,7 +22,7 @@ impl Worker {
             Some((Phase::Probing { .. }, _)) => {
                 self.failed(place, AddressAction::Up, "the address was stopped while it was starting".into());
             }
-            Some((Phase::Up(_) | Phase::Away { .. }, address)) => {
+            Some((Phase::Up(_) | Phase::Detached { .. }, address)) => {
                 if self.connections.end(address) {
                     self.leaving.insert(place.clone(), self.now() + CONNECTIONS_WITHIN);
                     return;
@@ -30,25 +30,25 @@ impl Worker {
             }
             Some((Phase::Stuck { .. }, _)) => {}
         }
-        self.take_down(place);
+        self.finish_stop(place);
     }
 
     /// Completes the stops whose connections have been closed.
-    pub fn hear_of_connections(&mut self) {
+    pub fn handle_closed_connections(&mut self) {
         while let Some(ended) = self.connections.ended() {
-            if let Some(trouble) = ended.trouble {
-                self.note(None, format!("{trouble}; the affected clients will wait until they time out"));
+            if let Some(error) = ended.error {
+                self.note(None, format!("{error}; the affected clients will wait until they time out"));
             }
             let has_ended =
                 |place: &&Place| self.held.get(*place).is_some_and(|held| ended.of.contains(&held.ip.address));
             for place in self.leaving.keys().filter(has_ended).cloned().collect::<Vec<_>>() {
-                self.take_down(&place);
+                self.finish_stop(&place);
             }
         }
     }
 
     /// Completes a graceful stop.
-    pub fn take_down(&mut self, place: &Place) {
+    pub fn finish_stop(&mut self, place: &Place) {
         self.leaving.remove(place);
         // Delete without blocking first: the lease still applies, and the next step waits only for the address, not for
         // the rules.
@@ -69,7 +69,7 @@ impl Worker {
     pub fn lapse(&mut self, place: &Place, why: &str) {
         let Some(held) = self.held.get(place) else { return };
         let (address, phase) = (held.ip.address, held.phase);
-        let left = self.take_away(place).err();
+        let left = self.remove_address(place).err();
         self.connections.end(address);
         if self.leaving.remove(place).is_some() {
             // A stop was in progress, so report its result.
@@ -80,7 +80,7 @@ impl Worker {
         }
         let why = left.map_or_else(|| why.to_owned(), |left| format!("{why}. Cleanup also failed: {left}"));
         match phase {
-            Phase::Up(_) | Phase::Away { .. } => self.lapsed(place, why),
+            Phase::Up(_) | Phase::Detached { .. } => self.lapsed(place, why),
             Phase::Probing { .. } => self.failed(place, AddressAction::Up, why),
             // Already reported.
             Phase::Stuck { .. } => {}
@@ -98,7 +98,7 @@ impl Worker {
 
     /// Blocks the address, deletes it and then removes its rules, so that it is never unguarded. On an error, the
     /// address stays held and the removal is retried.
-    pub fn take_away(&mut self, place: &Place) -> Result<(), String> {
+    pub fn remove_address(&mut self, place: &Place) -> Result<(), String> {
         match self.withdraw(place) {
             Ok(()) => self.clear(place),
             Err(why) => {
@@ -126,7 +126,7 @@ impl Worker {
             );
         }
         self.revoke_with_last();
-        self.take_rules_away(place);
+        self.remove_rules(place);
         self.forget(place);
     }
 
@@ -145,12 +145,12 @@ impl Worker {
     fn withdraw(&mut self, place: &Place) -> Result<(), String> {
         let Some(ip) = self.held.get(place).map(|held| held.ip.clone()) else { return Ok(()) };
         // Delete it even if blocking fails, because it would otherwise keep responding after the lease expires.
-        let shut = self.shut(place);
+        let blocked = self.block(place);
         self.delete(place).map_err(|e| {
-            let state = match shut {
+            let state = match blocked {
                 Ok(()) => "the address remains blocked".to_owned(),
-                Err(unshut) => format!(
-                    "{unshut}, SO IT KEEPS RESPONDING, even after this node's lease expires. Two nodes may answer on \
+                Err(block_error) => format!(
+                    "{block_error}, SO IT KEEPS RESPONDING, even after this node's lease expires. Two nodes may answer on \
                      the address: remove it immediately"
                 ),
             };
@@ -174,7 +174,7 @@ impl Worker {
             return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
         };
         self.delete_listed_routes(place);
-        self.mind_routes(&all, Some(place), false);
+        self.sync_subnet_routes(&all, Some(place), false);
         all.iter().filter(|address| address.ip == ip).try_for_each(|address| {
             let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
             self.route.delete_alone(address, &all, device).map_err(|e| e.to_string())
@@ -182,7 +182,7 @@ impl Worker {
     }
 
     /// Blocks all traffic of an address.
-    fn shut(&mut self, place: &Place) -> Result<(), String> {
+    fn block(&mut self, place: &Place) -> Result<(), String> {
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let (address, device) = (held.ip.address, held.link.index);
         let mut next = self.shape.clone();
@@ -195,7 +195,7 @@ impl Worker {
     }
 
     /// Removes the rules of a deleted address. Rules that cannot be removed now are harmless.
-    pub fn take_rules_away(&mut self, place: &Place) {
+    pub fn remove_rules(&mut self, place: &Place) {
         let Some(held) = self.held.get(place) else { return };
         let mut others = self.held.iter().filter(|(other, _)| *other != place);
         let mut next = self.shape.clone();

@@ -12,10 +12,10 @@ use crate::host::netlink::subnet::{Subnet, SubnetRoute};
 use crate::keeper_protocol::Place;
 
 impl Worker {
-    /// Updates the routes to match the held addresses except `but`. This gives a route a new source before the kernel
-    /// would delete it together with `but`. `again` re-adds known routes, which another process may have deleted.
-    pub fn mind_routes(&mut self, all: &[Address], but: Option<&Place>, again: bool) {
-        let wanted = self.wanted_routes(all, but);
+    /// Updates the routes to match the held addresses without `except`. A route thus gets a new source before the kernel
+    /// would delete it together with `except`. `again` re-adds known routes, which another process may have deleted.
+    pub fn sync_subnet_routes(&mut self, all: &[Address], except: Option<&Place>, again: bool) {
+        let wanted = self.wanted_routes(all, except);
         for route in wanted.iter().filter(|route| again || !self.routes.contains(route)).copied().collect::<Vec<_>>() {
             match self.route.add_route(&route) {
                 Ok(()) => drop(self.routes.insert(route)),
@@ -32,11 +32,11 @@ impl Worker {
         }
     }
 
-    fn wanted_routes(&self, all: &[Address], but: Option<&Place>) -> BTreeSet<SubnetRoute> {
+    fn wanted_routes(&self, all: &[Address], except: Option<&Place>) -> BTreeSet<SubnetRoute> {
         let mut sources: BTreeMap<(u32, Subnet), Vec<IpAddr>> = BTreeMap::new();
         for (place, held) in &self.held {
             let Some(subnet) = Subnet::of(held.ip.address, held.ip.prefix) else { continue };
-            if !matches!(held.phase, Phase::Away { .. }) && Some(place) != but {
+            if !matches!(held.phase, Phase::Detached { .. }) && Some(place) != except {
                 sources.entry((held.link.index, subnet)).or_default().push(held.ip.address);
             }
         }

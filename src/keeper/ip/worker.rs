@@ -12,18 +12,18 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::EventFd;
 
+use super::announce::announce;
 use super::announcing::Announcing;
-use super::claim::GuardLock;
-use super::closer::{Closer, Minded};
+use super::closer::{Closer, DeferredCloseTap};
+use super::conflicts::{Conflict, ConflictWatch};
 use super::connections::Connections;
-use super::contest::{ConflictWatch, Contest};
+use super::guard_lock::GuardLock;
 use super::interfaces::Interfaces;
-use super::links::PutBack;
+use super::links::RestoreLimit;
 use super::loss::{Cause, Loss};
 use super::own_macs::OwnMacs;
 use super::record::Record;
 use super::renewer::Caller;
-use super::voice::announce;
 use super::{AddressAction, Clock, IpError, IpEvent, Order, Setup};
 use crate::engine::HolderTime;
 use crate::host::netlink::NetlinkError;
@@ -79,7 +79,7 @@ pub(super) struct Worker {
     pub conflicts: ConflictWatch,
     links: RouteWatch,
     inboxes: Inboxes,
-    tell: Box<dyn Fn(IpEvent) + Send>,
+    on_event: Box<dyn Fn(IpEvent) + Send>,
 }
 
 /// An address that is starting, active or being removed.
@@ -89,25 +89,25 @@ pub(super) struct Held {
     pub options: IpOptions,
     pub link: Link,
     /// The packet socket for probes and announcements; `None` where ARP and neighbour discovery are not used.
-    pub tap: Option<Minded>,
+    pub tap: Option<DeferredCloseTap>,
     pub phase: Phase,
     pub conflict_noted: Option<HolderTime>,
-    pub contest: Option<Contest>,
-    pub put_back: PutBack,
+    pub conflict: Option<Conflict>,
+    pub restores: RestoreLimit,
 }
 
 impl Held {
     /// Whether the address has been unblocked and not released since.
     pub fn is_up(&self) -> bool {
         match self.phase {
-            Phase::Up(_) | Phase::Away { .. } => true,
+            Phase::Up(_) | Phase::Detached { .. } => true,
             Phase::Probing { .. } | Phase::Stuck { .. } => false,
         }
     }
 
     /// Whether the address is waiting for an interface with this name to return.
     pub fn awaits(&self, link: &Link) -> bool {
-        matches!(self.phase, Phase::Away { .. }) && self.link.index == 0 && self.ip.device == link.name
+        matches!(self.phase, Phase::Detached { .. }) && self.link.index == 0 && self.ip.device == link.name
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) enum Phase {
     Up(Announcing),
     /// Unblocked but not configured, because its interface is down, missing or rejects addresses. Restored when the
     /// interface recovers.
-    Away {
+    Detached {
         /// When to abandon the address, if the interface is up but rejects it.
         until: Option<HolderTime>,
     },
@@ -142,7 +142,7 @@ impl Phase {
             Phase::Probing { due, .. } => Some(due),
             Phase::Up(announcing) => announcing.due(),
             Phase::Stuck { retry } => Some(retry),
-            Phase::Away { until } => until,
+            Phase::Detached { until } => until,
         }
     }
 }
@@ -153,7 +153,7 @@ impl Worker {
         setup: &Setup,
         inboxes: Inboxes,
         renewer: Caller,
-        tell: Box<dyn Fn(IpEvent) + Send>,
+        on_event: Box<dyn Fn(IpEvent) + Send>,
     ) -> Result<Self, IpError> {
         let nft = Nft::open()?;
         let rules = RulesetWatch::open(&[nft.port(), renewer.port()])?;
@@ -182,7 +182,7 @@ impl Worker {
             renewer,
             guard_lock: None,
             inboxes,
-            tell,
+            on_event,
         })
     }
 
@@ -198,21 +198,21 @@ impl Worker {
             });
             let _ = self.inboxes.wake.read();
             // Links come first, because a ruleset that names a missing interface cannot be restored.
-            self.look_at_links();
+            self.check_links();
             // The ruleset comes before losses, so that a flushed element is not mistaken for an expired one.
-            self.look_at_ruleset();
+            self.check_ruleset();
             while let Ok(loss) = self.inboxes.losses.try_recv() {
                 self.lost(&loss);
             }
             if !self.take_orders() {
                 return;
             }
-            self.hear_of_connections();
+            self.handle_closed_connections();
             heard.iter().for_each(|place| self.listen(place));
             self.tick();
             self.detect_conflicts();
-            self.tell_of_interfaces();
-            self.tell_of_contests();
+            self.report_interfaces();
+            self.report_conflicts();
         }
     }
 
@@ -220,32 +220,32 @@ impl Worker {
         self.clock.now()
     }
 
-    pub fn say(&self, event: IpEvent) {
-        (self.tell)(event);
+    pub fn emit(&self, event: IpEvent) {
+        (self.on_event)(event);
     }
 
-    pub fn is_set(&self, place: &Place) {
-        (self.tell)(IpEvent::Set { place: place.clone() });
+    pub fn report_set(&self, place: &Place) {
+        (self.on_event)(IpEvent::Set { place: place.clone() });
     }
 
     pub fn done(&self, place: &Place, act: AddressAction) {
-        (self.tell)(IpEvent::Done { place: place.clone(), act });
+        (self.on_event)(IpEvent::Done { place: place.clone(), act });
     }
 
     pub fn failed(&self, place: &Place, act: AddressAction, why: String) {
-        (self.tell)(IpEvent::Failed { place: place.clone(), act, why });
+        (self.on_event)(IpEvent::Failed { place: place.clone(), act, why });
     }
 
     pub fn lapsed(&self, place: &Place, why: String) {
-        (self.tell)(IpEvent::Lapsed { place: place.clone(), why });
+        (self.on_event)(IpEvent::Lapsed { place: place.clone(), why });
     }
 
     pub fn note(&self, package: Option<&PackageName>, text: String) {
-        (self.tell)(IpEvent::Note { package: package.cloned(), text });
+        (self.on_event)(IpEvent::Note { package: package.cloned(), text });
     }
 
     pub fn cleaned(&self, outcome: Result<(), String>) {
-        (self.tell)(IpEvent::Cleaned(outcome));
+        (self.on_event)(IpEvent::Cleaned(outcome));
     }
 
     /// Changes the guard's ruleset to `next`. Rebuilds it if the kernel refuses the incremental change, which implies
@@ -279,8 +279,8 @@ impl Worker {
         let taps = self.held.iter().filter_map(|(place, held)| Some((place, held.tap.as_ref()?)));
         let taps: Vec<_> = taps.collect();
         fds.extend(taps.iter().map(|(_, tap)| PollFd::new(tap.as_fd(), PollFlags::POLLIN)));
-        let contests = self.held.values().filter_map(|held| held.contest).map(Contest::due);
-        let due = self.held.values().filter_map(|held| held.phase.due()).chain(contests);
+        let conflicts = self.held.values().filter_map(|held| held.conflict).map(Conflict::due);
+        let due = self.held.values().filter_map(|held| held.phase.due()).chain(conflicts);
         let timeout = due.chain(self.interfaces.due()).chain(self.leaving.values().copied()).min().map_or(
             PollTimeout::NONE,
             |due| {
@@ -298,7 +298,7 @@ impl Worker {
         }
     }
 
-    fn look_at_ruleset(&mut self) {
+    fn check_ruleset(&mut self) {
         match self.rules.touched() {
             Ok(false) => {}
             Ok(true) => {
@@ -310,7 +310,7 @@ impl Worker {
         }
     }
 
-    fn look_at_links(&mut self) {
+    fn check_links(&mut self) {
         match self.links.changes() {
             Ok(changes) => self.links_changed(changes),
             Err(e) => self.note(None, watch_failed(&e)),
@@ -325,7 +325,7 @@ impl Worker {
                 Ok(Order::Down { place }) => self.stop(&place),
                 Ok(Order::Announce) => self.announce_all(),
                 Ok(Order::Watch(devices)) => {
-                    self.interfaces.matter(devices);
+                    self.interfaces.set_monitored(devices);
                     self.find_subnet_interfaces();
                 }
                 Ok(Order::Configure { place, options }) => drop(self.configured.insert(place, options)),
@@ -343,26 +343,26 @@ impl Worker {
     fn lost(&mut self, loss: &Loss) {
         if self.grant != Some(loss.grant) {
             // Obsolete: the guard has been rebuilt since.
-        } else if loss.mended {
+        } else if loss.restored {
             self.note(
                 None,
-                format!("{}. The address is now unblocked, and its connections were preserved", loss.cause.sentence()),
+                format!("{}. The address is now unblocked, and its connections were preserved", loss.cause.message()),
             );
         } else {
             if let Cause::HeldUp { .. } = loss.cause {
-                self.note(None, loss.cause.sentence());
+                self.note(None, loss.cause.message());
             }
-            self.lapse_all(&loss.cause.sentence());
+            self.lapse_all(&loss.cause.message());
         }
     }
 
     /// Performs the probes, announcements, removals and retries that are due.
     fn tick(&mut self) {
-        self.follow_contests();
+        self.probe_conflicts();
         let now = self.now();
         let late = self.leaving.iter().filter(|(_, until)| **until <= now);
         for place in late.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
-            self.take_down(&place);
+            self.finish_stop(&place);
         }
         let due = self.held.iter().filter(|(_, held)| held.phase.due().is_some_and(|due| due <= now));
         for place in due.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
@@ -372,9 +372,9 @@ impl Worker {
                 Some(Phase::Probing { sent, due }) if due <= self.now() => self.probe_further(&place, sent),
                 Some(Phase::Up(announcing)) => self.announce_further(&place, announcing),
                 // The failure has been reported, and the core might not request the removal again.
-                Some(Phase::Stuck { retry }) if retry <= self.now() => drop(self.take_away(&place)),
-                Some(Phase::Away { until: Some(until) }) if until <= self.now() => self.compare(),
-                Some(Phase::Probing { .. } | Phase::Away { .. } | Phase::Stuck { .. }) | None => {}
+                Some(Phase::Stuck { retry }) if retry <= self.now() => drop(self.remove_address(&place)),
+                Some(Phase::Detached { until: Some(until) }) if until <= self.now() => self.reconcile(),
+                Some(Phase::Probing { .. } | Phase::Detached { .. } | Phase::Stuck { .. }) | None => {}
             }
         }
     }
@@ -395,7 +395,7 @@ impl Worker {
     fn listen(&mut self, place: &Place) {
         let Some(held) = self.held.get(place) else { return };
         let mut own = OwnMacs::new(&mut self.route);
-        let heard = held.tap.as_ref().map_or(Ok(None), |tap| tap.claimant(PACKETS_MAX, |mac| own.have(mac)));
+        let heard = held.tap.as_ref().map_or(Ok(None), |tap| tap.claimant(PACKETS_MAX, |mac| own.contains(mac)));
         match (heard, held.phase) {
             (Ok(None), _) => {}
             (Ok(Some(mac)), Phase::Probing { .. }) => {
@@ -404,13 +404,13 @@ impl Worker {
                     ip = held.ip.address,
                     device = held.link.name,
                 );
-                self.give_up_start(place, why);
+                self.fail_start(place, why);
             }
             // Link events report errors, and `detect_conflicts` reports claims.
-            (Ok(Some(_)) | Err(_), Phase::Up(_) | Phase::Away { .. } | Phase::Stuck { .. }) => {}
+            (Ok(Some(_)) | Err(_), Phase::Up(_) | Phase::Detached { .. } | Phase::Stuck { .. }) => {}
             (Err(e), Phase::Probing { .. }) => {
                 let why = probe_failed(&held.ip, &held.link.name, &e);
-                self.give_up_start(place, why);
+                self.fail_start(place, why);
             }
         }
     }

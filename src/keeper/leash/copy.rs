@@ -29,11 +29,11 @@ use crate::host::process::{block_signals, close_from};
 /// The read size, equal to a pipe's capacity.
 const READ_BYTES: usize = 64 << 10;
 /// Logs are reopened at this interval, in case they were rotated.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum events per epoll call.
 const READY_MAX: usize = 64;
 /// The epoll key of the keeper's socket. Pipes use the following numbers.
-const LINE: u64 = 0;
+const KEEPER_KEY: u64 = 0;
 
 /// The entry point. Standard input is a socket to the keeper.
 pub fn run(words: &[std::ffi::OsString]) -> ExitCode {
@@ -66,23 +66,23 @@ struct Source {
     lost: u64,
 }
 
-fn serve(line: Packets) -> io::Result<()> {
+fn serve(socket: Packets) -> io::Result<()> {
     let queue = Arc::new(Queue::default());
     let writer = thread::Builder::new().name("pkgctl-writer".into()).spawn({
         let queue = Arc::clone(&queue);
         move || write_all(&queue)
     })?;
-    let emptied = empty(&line, &queue);
+    let emptied = drain_pipes(&socket, &queue);
     queue.close();
     // The thread has no result, and any panic has already been printed.
     let _ = writer.join();
     emptied
 }
 
-fn empty(line: &Packets, queue: &Queue) -> io::Result<()> {
+fn drain_pipes(socket: &Packets, queue: &Queue) -> io::Result<()> {
     let watch = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-    watch.add(line, EpollEvent::new(EpollFlags::EPOLLIN, LINE))?;
-    let (mut sources, mut last, mut has_keeper) = (BTreeMap::<u64, Source>::new(), LINE, true);
+    watch.add(socket, EpollEvent::new(EpollFlags::EPOLLIN, KEEPER_KEY))?;
+    let (mut sources, mut last, mut has_keeper) = (BTreeMap::<u64, Source>::new(), KEEPER_KEY, true);
     let mut buffer = vec![0; READ_BYTES];
     while has_keeper || !sources.is_empty() {
         let mut ready = [EpollEvent::empty(); READY_MAX];
@@ -91,14 +91,14 @@ fn empty(line: &Packets, queue: &Queue) -> io::Result<()> {
             other => other?,
         };
         for number in ready[..count].iter().map(EpollEvent::data) {
-            if number == LINE {
-                while let Some(source) = accept(line, &mut has_keeper)? {
+            if number == KEEPER_KEY {
+                while let Some(source) = accept(socket, &mut has_keeper)? {
                     last += 1;
                     watch.add(&source.from, EpollEvent::new(EpollFlags::EPOLLIN, last))?;
                     sources.insert(last, source);
                 }
                 if !has_keeper {
-                    watch.delete(line)?;
+                    watch.delete(socket)?;
                 }
             } else if let Some(source) = sources.get_mut(&number)
                 && !source.pass_on(&mut buffer, queue)
@@ -112,8 +112,8 @@ fn empty(line: &Packets, queue: &Queue) -> io::Result<()> {
 }
 
 /// The next pipe that the keeper has sent.
-fn accept(line: &Packets, has_keeper: &mut bool) -> io::Result<Option<Source>> {
-    let packet = match line.receive(Wait::No) {
+fn accept(socket: &Packets, has_keeper: &mut bool) -> io::Result<Option<Source>> {
+    let packet = match socket.receive(Wait::No) {
         Ok(Some(packet)) => packet,
         Err(Errno::EAGAIN) => return Ok(None),
         Err(errno) => return Err(errno.into()),
@@ -143,8 +143,8 @@ impl Source {
             queue.offer(WriterJob::Ended { log: Arc::clone(&self.log) });
             return false;
         }
-        let word = WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: buffer[..count].to_vec() };
-        self.lost = if queue.offer(word) { 0 } else { self.lost + count as u64 };
+        let job = WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: buffer[..count].to_vec() };
+        self.lost = if queue.offer(job) { 0 } else { self.lost + count as u64 };
         true
     }
 }
@@ -159,8 +159,8 @@ struct Log {
 
 fn write_all(queue: &Queue) {
     let mut logs: BTreeMap<PathBuf, Log> = BTreeMap::new();
-    while let Some(word) = queue.next() {
-        match word {
+    while let Some(job) = queue.next() {
+        match job {
             WriterJob::Ended { log } => drop(logs.remove(&*log)),
             WriterJob::Bytes { log, lost, bytes } => {
                 let state = logs.entry(log.to_path_buf()).or_default();
@@ -187,7 +187,7 @@ impl Log {
 
     fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = match self.file.take() {
-            Some((file, opened)) if boot_now().since(opened) < LOOK_EVERY => (file, opened),
+            Some((file, opened)) if boot_now().since(opened) < REOPEN_INTERVAL => (file, opened),
             Some(_) | None => (log::open(path).map_err(io::Error::other)?, boot_now()),
         };
         if self.lost > 0 {
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_written_is_counted_once_it_can() {
+    fn lost_output_is_reported_once_the_log_is_writable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("p.log");
         // A directory at the log's path makes opening it fail.

@@ -7,7 +7,7 @@ use nix::sys::epoll::Epoll;
 use nix::unistd::Pid;
 
 use super::fault::{ExecFault, LeashError, SetupStep};
-use super::tether::{Leash, Line, OpId, Stage, system};
+use super::tether::{Channel, Leash, OpId, Stage, system};
 use super::wire::{FromInit, FromLeash};
 use crate::engine::codec;
 use crate::host::clock::boot_now;
@@ -76,10 +76,10 @@ impl Leash {
         let leash_ended = self.ended.is_some() || self.process.ended();
         let init_ended = self.init.as_ref().is_some_and(Process::ended);
         while let Some(packet) = read(&self.watch, &mut self.control)? {
-            self.hear_leash(packet)?;
+            self.handle_leash_message(packet)?;
         }
         while let Some(packet) = read(&self.watch, &mut self.exec)? {
-            self.hear_init(packet)?;
+            self.handle_init_message(packet)?;
         }
         // If the leash died before sending init's pidfd, it never let init proceed, so nothing has run.
         let nothing_left = init_ended || (leash_ended && self.init.is_none());
@@ -121,7 +121,7 @@ impl Leash {
         self.kill_process();
     }
 
-    fn hear_leash(&mut self, packet: Packet) -> Result<(), LeashError> {
+    fn handle_leash_message(&mut self, packet: Packet) -> Result<(), LeashError> {
         match codec::decode(&packet.bytes).map_err(|_| garbled())? {
             FromLeash::Init { fifo } => {
                 self.fifo &= fifo;
@@ -135,7 +135,7 @@ impl Leash {
         }
     }
 
-    fn hear_init(&mut self, packet: Packet) -> Result<(), LeashError> {
+    fn handle_init_message(&mut self, packet: Packet) -> Result<(), LeashError> {
         match codec::decode(&packet.bytes).map_err(|_| garbled())? {
             FromInit::Ready { random_pids, fifo } => {
                 self.fifo &= fifo;
@@ -162,18 +162,18 @@ impl Leash {
 }
 
 /// The next pending packet.
-fn read(watch: &Epoll, line: &mut Line) -> Result<Option<Packet>, LeashError> {
-    if !line.open {
+fn read(watch: &Epoll, channel: &mut Channel) -> Result<Option<Packet>, LeashError> {
+    if !channel.open {
         return Ok(None);
     }
-    let read = line.socket.receive(Wait::No);
+    let read = channel.socket.receive(Wait::No);
     if let Err(Errno::EAGAIN) = read {
         return Ok(None);
     }
     if !matches!(read, Ok(Some(_))) {
         // A closed socket would stay readable forever.
-        line.open = false;
-        let _ = watch.delete(&line.socket);
+        channel.open = false;
+        let _ = watch.delete(&channel.socket);
     }
     read.map_err(system("read from a leash"))
 }

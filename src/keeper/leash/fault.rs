@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_says_what_happened_what_holds_and_what_to_do() {
+    fn a_fault_states_the_error_consequence_and_remedy() {
         let fault = |step, errno: Errno| {
             let (program, directory) = ("/usr/sbin/x".to_owned(), "/srv/x".to_owned());
             ExecFault { program, directory, step, errno: errno as i32 }.to_string()
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_namespace_is_told_from_another_failure() {
+    fn a_refused_namespace_has_its_own_error() {
         let refused = LeashError::setup(SetupStep::PidNamespace, Errno::EPERM as i32);
         assert!(matches!(refused, LeashError::NamespacesRefused { .. }));
         assert!(refused.to_string().contains("creating a PID namespace: Operation not permitted"), "{refused}");

@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use super::fault::{ExecFault, ExecStep, SetupStep};
 use super::launch::{Launch, launch};
 use super::namespace;
-use super::process::{Failure, bind_to_leash, prefer_to_run};
+use super::process::{Failure, bind_to_leash, request_realtime};
 use super::wire::{ExecRequest, FromInit};
 use crate::engine::codec;
 use crate::host::loopback_demo;
@@ -33,7 +33,7 @@ pub fn run(exec: Packets, leash: UnixStream, control: &Packets, whose: &str) -> 
     // returns, so the descriptor is not closed twice.
     // SAFETY: nothing in this process uses the descriptor after this.
     unsafe { libc::close(control.as_fd().as_raw_fd()) };
-    let Err((step, errno)) = begin(leash, whose).and_then(|begun| serve(&exec, begun));
+    let Err((step, errno)) = begin(leash, whose).and_then(|setup| serve(&exec, setup));
     // Fails only if the keeper is gone.
     let _ = tell(&exec, &FromInit::Fault { step, errno: errno as i32 });
     // SAFETY: exits without running the leash's destructors or exit handlers.
@@ -41,13 +41,13 @@ pub fn run(exec: Packets, leash: UnixStream, control: &Packets, whose: &str) -> 
 }
 
 /// The results of the setup.
-struct Begun {
+struct Setup {
     random_pids: bool,
     fifo: bool,
     children: SignalFd,
 }
 
-fn begin(leash: UnixStream, whose: &str) -> Result<Begun, Failure> {
+fn begin(leash: UnixStream, whose: &str) -> Result<Setup, Failure> {
     bind_to_leash(leash).map_err(|errno| (SetupStep::Parent, errno))?;
     name_thread("pkgctl-init");
     show_words(&["pkgctl", "leash", "init", whose]);
@@ -57,7 +57,7 @@ fn begin(leash: UnixStream, whose: &str) -> Result<Begun, Failure> {
     let children = SignalFd::with_flags(&ended, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
         .map_err(|errno| (SetupStep::Housekeeping, errno))?;
     // The leash's scheduling policy is reset on fork.
-    Ok(Begun { fifo: prefer_to_run(), random_pids: namespace::scatter_pids(), children })
+    Ok(Setup { fifo: request_realtime(), random_pids: namespace::randomize_pids(), children })
 }
 
 #[derive(Default)]
@@ -67,18 +67,18 @@ struct Operations {
     running: BTreeMap<Pid, (u64, bool)>,
 }
 
-fn serve(exec: &Packets, begun: Begun) -> Result<Infallible, Failure> {
+fn serve(exec: &Packets, setup: Setup) -> Result<Infallible, Failure> {
     let failed = |errno: Errno| (SetupStep::Serving, errno);
-    tell(exec, &FromInit::Ready { random_pids: begun.random_pids, fifo: begun.fifo }).map_err(failed)?;
+    tell(exec, &FromInit::Ready { random_pids: setup.random_pids, fifo: setup.fifo }).map_err(failed)?;
     let mut operations = Operations::default();
     loop {
-        let (asked, ended, settled) = watch(exec, &begun.children, &operations.launching).map_err(failed)?;
-        for index in settled.into_iter().rev() {
+        let (asked, ended, finished) = watch(exec, &setup.children, &operations.launching).map_err(failed)?;
+        for index in finished.into_iter().rev() {
             let launch = operations.launching.swap_remove(index);
-            operations.settle(exec, launch).map_err(failed)?;
+            operations.finish(exec, launch).map_err(failed)?;
         }
         if ended {
-            while begun.children.read_signal().map_err(failed)?.is_some() {}
+            while setup.children.read_signal().map_err(failed)?.is_some() {}
             operations.reap(exec).map_err(failed)?;
         }
         if asked {
@@ -127,9 +127,9 @@ impl Operations {
     }
 
     /// Reports the result of a launch. The child has not been reaped, so its PID cannot have been reused.
-    fn settle(&mut self, exec: &Packets, launch: Launch) -> Result<(), Errno> {
+    fn finish(&mut self, exec: &Packets, launch: Launch) -> Result<(), Errno> {
         let (op, pid, ends_whole) = (launch.op, launch.pid, launch.ends_whole);
-        if let Err(fault) = launch.settle() {
+        if let Err(fault) = launch.finish() {
             return tell(exec, &FromInit::Refused { op, fault });
         }
         self.running.insert(pid, (op, ends_whole));
@@ -145,7 +145,7 @@ impl Operations {
         while let Some(pid) = ended_child() {
             if let Some(index) = self.launching.iter().position(|launch| launch.pid == pid) {
                 let launch = self.launching.swap_remove(index);
-                self.settle(exec, launch)?;
+                self.finish(exec, launch)?;
             }
             if let Some((_, true)) = self.running.get(&pid) {
                 // The child has not been reaped yet, so its PID still identifies its process group.

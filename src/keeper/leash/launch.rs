@@ -49,7 +49,7 @@ struct Prepared {
     credentials: Option<Credentials>,
 }
 
-/// Forks the child. [`Launch::settle`] returns the result once [`Launch::pipe`] is readable.
+/// Forks the child. [`Launch::finish`] returns the result once [`Launch::pipe`] is readable.
 pub fn launch(request: ExecRequest, stdio: &[OwnedFd]) -> Result<Launch, ExecFault> {
     let program = request.argv.first().cloned().unwrap_or_default();
     let directory = request.directory.clone();
@@ -84,7 +84,7 @@ impl Launch {
     }
 
     /// Waits until the child has executed the program or failed.
-    pub fn settle(mut self) -> Result<(), ExecFault> {
+    pub fn finish(mut self) -> Result<(), ExecFault> {
         let mut bytes = Vec::with_capacity(REPORT_BYTES);
         let read = self.pipe.read_to_end(&mut bytes);
         let (step, errno) = match (read, bytes.as_slice()) {
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_could_not_take_is_refused_before_the_fork() {
+    fn an_invalid_request_is_refused_before_the_fork() {
         assert!(prepare(request(&[], &[])).is_none());
         assert!(prepare(request(&["a\0b"], &[])).is_none());
         assert!(prepare(request(&["a"], &[("B=C", "d")])).is_none());

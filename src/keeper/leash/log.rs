@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_is_made_with_its_directory_and_appended_to() {
+    fn a_log_is_created_with_its_directory_and_appended_to() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("packages/p.log");
         for line in ["one\n", "two\n"] {

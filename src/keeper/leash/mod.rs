@@ -18,7 +18,7 @@
 //! - `namespace`: the namespace's mounts and PIDs.
 //! - `launch`: from init's fork to the program's exec.
 //! - `wire`: the messages between keeper, leash and init.
-//! - [`fault`]: errors.
+//! - [`fault`]: the error types and their messages.
 //!
 //! No program runs untracked: init runs nothing until the leash has passed its descriptor to the keeper.
 

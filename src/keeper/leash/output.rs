@@ -34,7 +34,7 @@ const OPEN_TO_ALL: u32 = 0o666;
 /// Minimum interval between starts of the copier.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How long an exiting keeper waits for the remaining output to be written.
-const LAST_WORDS_WITHIN: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pipes of all programs, by number, and the copier that drains them.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub struct Outputs {
 #[derive(Debug)]
 struct Copier {
     process: Process,
-    line: Packets,
+    socket: Packets,
 }
 
 #[derive(Debug)]
@@ -93,7 +93,7 @@ impl Outputs {
 
     /// The state for [`Outputs::resume`].
     pub fn state(&self, kept: &mut Descriptors) -> OutputsState {
-        let copier = self.copier.as_ref().map(|of| (kept.add(of.process.as_fd()), kept.add(of.line.as_fd())));
+        let copier = self.copier.as_ref().map(|of| (kept.add(of.process.as_fd()), kept.add(of.socket.as_fd())));
         let pipes = self.pipes.iter().map(|(number, Pipe { log, from, is_given })| PipeState {
             number: *number,
             log: log.clone(),
@@ -109,9 +109,9 @@ impl Outputs {
     /// A descriptor is missing.
     pub fn resume(exe: &Path, state: OutputsState) -> Result<Self, Errno> {
         let mut new = Self::new(exe);
-        if let Some((process, line)) = state.copier {
-            let (process, line) = (Process::from_fd(take(process)?), Packets::from_fd(take(line)?));
-            new.copier = Some(Copier { process, line });
+        if let Some((process, socket)) = state.copier {
+            let (process, socket) = (Process::from_fd(take(process)?), Packets::from_fd(take(socket)?));
+            new.copier = Some(Copier { process, socket });
         }
         for PipeState { number, log, from, is_given } in state.pipes {
             new.pipes.insert(number, Pipe { log, from: take(from)?, is_given });
@@ -137,7 +137,7 @@ impl Outputs {
     /// Closes the keeper's end once the program is gone. Buffered output is still copied.
     pub fn close(&mut self, number: u64) {
         // If the copier does not have the pipe yet, send it now or its contents would be lost.
-        self.give();
+        self.send_pipes();
         self.pipes.remove(&number);
     }
 
@@ -154,14 +154,14 @@ impl Outputs {
             self.copier = Some(Copier::start(&self.exe)?);
             self.pipes.values_mut().for_each(|pipe| pipe.is_given = false);
         }
-        self.give();
+        self.send_pipes();
         Ok(is_new)
     }
 
-    fn give(&mut self) {
+    fn send_pipes(&mut self) {
         let Some(copier) = &self.copier else { return };
         for pipe in self.pipes.values_mut().filter(|pipe| !pipe.is_given) {
-            let sent = copier.line.send(&codec::encode(&pipe.log), &[pipe.from.as_fd()], None, Wait::No);
+            let sent = copier.socket.send(&codec::encode(&pipe.log), &[pipe.from.as_fd()], None, Wait::No);
             pipe.is_given = sent.is_ok();
         }
     }
@@ -182,11 +182,11 @@ impl Outputs {
     /// Waits briefly for all output to reach the logs.
     pub fn finish(&mut self) {
         self.pipes.clear();
-        let Some(Copier { process, line }) = self.copier.take() else { return };
-        drop(line);
+        let Some(Copier { process, socket }) = self.copier.take() else { return };
+        drop(socket);
         let mut watched = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
         // After a timeout, the copier finishes on its own.
-        let _ = poll(&mut watched, PollTimeout::try_from(LAST_WORDS_WITHIN).unwrap_or(PollTimeout::ZERO));
+        let _ = poll(&mut watched, PollTimeout::try_from(FLUSH_TIMEOUT).unwrap_or(PollTimeout::ZERO));
         process.reap();
     }
 }
@@ -194,7 +194,7 @@ impl Outputs {
 impl Copier {
     fn start(exe: &Path) -> Result<Self, String> {
         let failed = |why: &str| format!("cannot start the log writer process: {why}");
-        let (line, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
+        let (socket, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
         let child = Command::new(exe)
             .arg0("pkgctl")
             .arg("output")
@@ -206,6 +206,6 @@ impl Copier {
         let pid = i32::try_from(child.id()).map_err(|_| failed(Errno::ESRCH.desc()))?;
         // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(|e| failed(e.desc()))?;
-        Ok(Self { process, line })
+        Ok(Self { process, socket })
     }
 }

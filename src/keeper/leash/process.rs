@@ -91,7 +91,7 @@ fn serve(control: &Packets, exec: Packets, whose: &str, parent: Pid, first: Boot
     setsid().map_err(|errno| (SetupStep::Housekeeping, errno))?;
     block_signals().map_err(|errno| (SetupStep::Housekeeping, errno))?;
     keep_children();
-    let fifo = prefer_to_run();
+    let fifo = request_realtime();
     start_init(control, exec, whose, fifo)?;
     loop {
         match control.receive(Wait::Forever) {
@@ -108,7 +108,7 @@ fn serve(control: &Packets, exec: Packets, whose: &str, parent: Pid, first: Boot
 
 /// Requests locked memory, OOM protection and SCHED_FIFO. Returns whether SCHED_FIFO was granted, which is reported to
 /// the keeper.
-pub(super) fn prefer_to_run() -> bool {
+pub(super) fn request_realtime() -> bool {
     // The keeper reports the same refusals for itself, once for all its leashes.
     let _ = sched::lock_memory();
     let _ = sched::protect_from_oom();
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_of_anybody_but_the_keeper_are_refused() {
+    fn malformed_arguments_are_rejected() {
         let words = |text: &str| text.split(' ').map(OsString::from).collect::<Vec<_>>();
         assert_eq!(parse(&words("p/web 12 34")), Some(("p/web".to_owned(), Pid::from_raw(12), BootTime(34))));
         for bad in ["", "12", "12 34", "p 12 x", "p 12 34 56", "p x 34"] {

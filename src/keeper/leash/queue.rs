@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Capacity in bytes.
 const BYTES_MAX: usize = 8 << 20;
 /// If a full queue makes no progress for this long, new jobs are dropped without waiting until it does.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum WriterJob {
@@ -30,12 +30,12 @@ pub struct Queue {
     work: Condvar,
     room: Condvar,
     bytes_max: usize,
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    words: VecDeque<WriterJob>,
+    jobs: VecDeque<WriterJob>,
     bytes: usize,
     /// The number of jobs dequeued so far.
     taken: u64,
@@ -46,14 +46,14 @@ struct Waiting {
 
 impl Default for Queue {
     fn default() -> Self {
-        Self::with(BYTES_MAX, PATIENCE)
+        Self::with(BYTES_MAX, STALL_TIMEOUT)
     }
 }
 
 impl Queue {
-    fn with(bytes_max: usize, patience: Duration) -> Self {
+    fn with(bytes_max: usize, stall_timeout: Duration) -> Self {
         let (inner, work, room) = (Mutex::default(), Condvar::new(), Condvar::new());
-        Self { inner, work, room, bytes_max, patience }
+        Self { inner, work, room, bytes_max, stall_timeout }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
@@ -61,21 +61,21 @@ impl Queue {
     }
 
     /// Adds a job. Returns false if it was dropped because the writer is stalled.
-    pub fn offer(&self, word: WriterJob) -> bool {
+    pub fn offer(&self, job: WriterJob) -> bool {
         let mut waiting = self.waiting();
         while waiting.bytes >= self.bytes_max {
             let taken = waiting.taken;
             if waiting.stuck_at == Some(taken) {
                 return false;
             }
-            let waited = self.room.wait_timeout(waiting, self.patience).unwrap_or_else(PoisonError::into_inner);
+            let waited = self.room.wait_timeout(waiting, self.stall_timeout).unwrap_or_else(PoisonError::into_inner);
             waiting = waited.0;
             if waited.1.timed_out() && waiting.taken == taken {
                 waiting.stuck_at = Some(taken);
             }
         }
-        waiting.bytes += word.bytes();
-        waiting.words.push_back(word);
+        waiting.bytes += job.bytes();
+        waiting.jobs.push_back(job);
         self.work.notify_one();
         true
     }
@@ -84,11 +84,11 @@ impl Queue {
     pub fn next(&self) -> Option<WriterJob> {
         let mut waiting = self.waiting();
         loop {
-            if let Some(word) = waiting.words.pop_front() {
-                waiting.bytes -= word.bytes();
+            if let Some(job) = waiting.jobs.pop_front() {
+                waiting.bytes -= job.bytes();
                 waiting.taken += 1;
                 self.room.notify_one();
-                return Some(word);
+                return Some(job);
             }
             if waiting.is_closed {
                 return None;
@@ -117,30 +117,30 @@ impl WriterJob {
 mod tests {
     use super::*;
 
-    fn word(bytes: usize) -> WriterJob {
+    fn job(bytes: usize) -> WriterJob {
         WriterJob::Bytes { log: Path::new("/p.log").into(), lost: 0, bytes: vec![0; bytes] }
     }
 
     #[test]
-    fn nobody_waits_for_a_disk_that_does_not_answer_until_it_does() {
+    fn jobs_are_dropped_while_the_writer_is_stalled() {
         let queue = Queue::with(10, Duration::from_millis(5));
-        assert!(queue.offer(word(9)) && queue.offer(word(9)), "the limit is looked at before");
-        assert!(!queue.offer(word(1)), "nothing was taken for so long");
-        assert!(!queue.offer(word(1)));
-        assert_eq!(queue.next(), Some(word(9)));
-        assert!(queue.offer(word(1)));
+        assert!(queue.offer(job(9)) && queue.offer(job(9)), "the limit is looked at before");
+        assert!(!queue.offer(job(1)), "nothing was taken for so long");
+        assert!(!queue.offer(job(1)));
+        assert_eq!(queue.next(), Some(job(9)));
+        assert!(queue.offer(job(1)));
         queue.close();
-        assert_eq!([queue.next(), queue.next(), queue.next()], [Some(word(9)), Some(word(1)), None]);
+        assert_eq!([queue.next(), queue.next(), queue.next()], [Some(job(9)), Some(job(1)), None]);
     }
 
     #[test]
-    fn whoever_finds_no_room_goes_on_as_soon_as_there_is() {
+    fn a_blocked_producer_resumes_when_there_is_capacity() {
         let queue = Queue::with(10, Duration::from_secs(3600));
-        assert!(queue.offer(word(10)));
+        assert!(queue.offer(job(10)));
         std::thread::scope(|scope| {
-            let added = scope.spawn(|| queue.offer(word(2)));
-            assert_eq!(queue.next(), Some(word(10)));
-            assert_eq!(queue.next(), Some(word(2)));
+            let added = scope.spawn(|| queue.offer(job(2)));
+            assert_eq!(queue.next(), Some(job(10)));
+            assert_eq!(queue.next(), Some(job(2)));
             assert!(added.join().unwrap());
         });
     }

@@ -54,8 +54,8 @@ pub struct Leash {
     pub(super) ended: Option<ProcessExit>,
     /// The namespace's init, once the leash has handed it over.
     pub(super) init: Option<Process>,
-    pub(super) control: Line,
-    pub(super) exec: Line,
+    pub(super) control: Channel,
+    pub(super) exec: Channel,
     /// An epoll set of the descriptors above, for the keeper's loop.
     pub(super) watch: Epoll,
     pub(super) events: VecDeque<LeashEvent>,
@@ -78,7 +78,7 @@ pub struct Ends {
 
 /// A socket to read from, until its other end is closed.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Channel {
     pub(super) socket: Packets,
     pub(super) open: bool,
 }
@@ -147,13 +147,13 @@ impl Leash {
             let _ = process.kill();
             system("watch a leash")(errno)
         })?;
-        let line = |socket| Line { socket, open: true };
+        let channel = |socket| Channel { socket, open: true };
         let leash = Self {
             process,
             ended: None,
             init: None,
-            control: line(control),
-            exec: line(exec),
+            control: channel(control),
+            exec: channel(exec),
             watch,
             events: VecDeque::new(),
             running: BTreeMap::new(),

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadlines_come_through_and_nothing_else_is_taken_for_one() {
+    fn deadlines_round_trip_and_other_lengths_are_rejected() {
         assert_eq!(deadline(&deadline_bytes(BootTime(u64::MAX - 7))), Some(BootTime(u64::MAX - 7)));
         assert_eq!(deadline(b""), None);
         assert_eq!(deadline(b"123456789"), None);

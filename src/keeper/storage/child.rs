@@ -20,7 +20,7 @@ use crate::keeper::leash::wire::deadline_bytes;
 pub struct Child {
     pid: i32,
     process: Process,
-    line: Packets,
+    socket: Packets,
 }
 
 impl AsFd for Child {
@@ -37,7 +37,7 @@ impl Child {
     /// The process cannot be started.
     pub fn spawn(exe: &Path, what: &str, deadline: Option<BootTime>) -> Result<Self, String> {
         let failed = |why: &str| format!("cannot start the storage helper process: {why}");
-        let (line, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
+        let (socket, theirs) = Packets::pair().map_err(|e| failed(e.desc()))?;
         let child = Command::new(exe)
             .arg0("pkgctl")
             .arg("storage")
@@ -52,7 +52,7 @@ impl Child {
         let pid = i32::try_from(child.id()).map_err(|e| failed(&e.to_string()))?;
         // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(|e| failed(e.desc()))?;
-        Ok(Self { pid, process, line })
+        Ok(Self { pid, process, socket })
     }
 
     /// Sends the helper its order.
@@ -60,13 +60,13 @@ impl Child {
     /// # Errors
     /// The helper has exited.
     pub fn begin(&self, order: &Order) -> Result<(), String> {
-        let sent = self.line.send(&codec::encode(order), &[], None, Wait::No);
+        let sent = self.socket.send(&codec::encode(order), &[], None, Wait::No);
         sent.map_err(|e| format!("cannot send a request to the storage helper process: {}", e.desc()))
     }
 
     /// Moves the deadline. On failure, the old one stays in force.
     pub fn arm(&self, at: BootTime) {
-        let _ = self.line.send(&deadline_bytes(at), &[], None, Wait::No);
+        let _ = self.socket.send(&deadline_bytes(at), &[], None, Wait::No);
     }
 
     /// Kills the helper. It dies when its current system call returns.
@@ -81,7 +81,7 @@ impl Child {
             return None;
         }
         let how = self.process.reap();
-        let packet = self.line.receive(Wait::No).ok().flatten();
+        let packet = self.socket.receive(Wait::No).ok().flatten();
         let answer = packet.and_then(|packet| codec::decode(&packet.bytes).ok());
         Some(answer.unwrap_or_else(|| {
             let why = match how {

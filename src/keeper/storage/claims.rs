@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_leads_to_another_packages_mount_point_or_beside_it_is_seen_through() {
+    fn mount_point_conflicts_are_detected_through_symlinks() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("srv/a")).unwrap();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_to_a_place_of_pkgctls_own_or_of_the_systems_is_refused() {
+    fn a_symlink_to_a_pkgctl_or_system_directory_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("root/run/pkgctl")).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_told_apart_by_what_they_lie_on_and_one_that_is_not_there_is_nobodys() {
+    fn stacked_devices_overlap_and_missing_devices_do_not() {
         let number = |minor| DeviceNumber { major: 8, minor };
         let (disk, first, second) = (number(0), number(1), number(2));
         let below = |own| BTreeSet::from([disk, own]);

@@ -87,9 +87,9 @@ fn check(filesystem: &FilesystemResource) -> Result<(), String> {
     if ran.code.is_some_and(|code| code < ERRORS_LEFT) {
         return Ok(());
     }
-    let (ended, said) = (ran.how(), ran.said);
+    let (ended, summary) = (ran.describe_exit(), ran.summary);
     Err(format!(
-        "{name} failed with {ended}: {said}. Check the filesystem manually, repair it if necessary, then run \
+        "{name} failed with {ended}: {summary}. Check the filesystem manually, repair it if necessary, then run \
          the package again"
     ))
 }
@@ -123,10 +123,10 @@ pub fn stop(filesystem: &FilesystemResource, others: &Others, mark: Option<&Mark
     let table = mounts::of_process(None).map_err(|e| e.to_string())?;
     // The mount or a parent directory may have been moved.
     if let Some(own) = mark.and_then(|mark| mark.find(&table)) {
-        take_away(device, &own.point)?;
+        unmount_device(device, &own.point)?;
     }
     if others.leave_place(mount).is_ok() {
-        take_away(device, mount)?;
+        unmount_device(device, mount)?;
     }
     holders::device_is_free(Path::new(device)).map_err(|why| format!("{device}, unmounted from {mount}: {why}"))
 }
@@ -153,7 +153,7 @@ pub fn is_mounted(device: &str) -> bool {
     mounts::of_process(None).is_ok_and(|table| table.iter().any(|mounted| is_of(mounted, device)))
 }
 
-fn take_away(device: &str, mount: &str) -> Result<(), String> {
+fn unmount_device(device: &str, mount: &str) -> Result<(), String> {
     unmount_own(mount, |mounted| is_of(mounted, device))
 }
 

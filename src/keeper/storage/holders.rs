@@ -16,17 +16,17 @@ use crate::package::group_of;
 const NAMED_MAX: usize = 8;
 /// Maximum retries while a device is busy. The kernel releases a mount shortly after the last process in its namespace
 /// exits.
-const LOOKS_MAX: u32 = 50;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLLS_MAX: u32 = 50;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Retries `attempt` for about a second, until it returns `Some`.
 pub fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         if let Some(done) = attempt() {
             return Some(done);
         }
         // The kernel has no notification for a released device.
-        let _ = poll(&mut [], PollTimeout::try_from(LOOK_EVERY).unwrap_or(PollTimeout::ZERO));
+        let _ = poll(&mut [], PollTimeout::try_from(POLL_INTERVAL).unwrap_or(PollTimeout::ZERO));
     }
     attempt()
 }
@@ -36,12 +36,12 @@ pub fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
 /// # Errors
 /// The device is in use, in which case the message names its users, or it cannot be checked.
 pub fn device_is_free(path: &Path) -> Result<(), String> {
-    let look = || match block::is_free(path) {
+    let attempt = || match block::is_free(path) {
         Ok(false) => None,
         Ok(true) => Some(Ok(())),
         Err(e) => Some(Err(e)),
     };
-    match patiently(look) {
+    match patiently(attempt) {
         Some(Ok(())) => Ok(()),
         Some(Err(e)) if block::is_absence(&e) => Ok(()),
         Some(Err(e)) => Err(e.to_string()),
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_named_with_what_it_has_there() {
+    fn a_process_is_listed_with_its_use_of_the_mount() {
         let dir = tempfile::tempdir().unwrap();
         let path = fs::canonicalize(dir.path()).unwrap();
         let mut child = std::process::Command::new("/bin/sleep").arg("1000").current_dir(&path).spawn().unwrap();

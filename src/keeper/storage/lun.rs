@@ -29,10 +29,10 @@ pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRep
     if let Err(why) = others.leave_device(&lun.device) {
         return Err(why).into();
     }
-    let taken = open().and_then(|mut device| take_it(&mut device, lun, key).map(|()| device));
+    let taken = open().and_then(|mut device| reserve(&mut device, lun, key).map(|()| device));
     match taken {
         Ok(device) => {
-            let note = without_the_lost(&device).map(named);
+            let note = disable_unregistered_paths(&device).map(named);
             TaskReport { note, is_watched: device.map().is_some(), ..Ok(()).into() }
         }
         Err(why) => Err(named(why)).into(),
@@ -41,7 +41,7 @@ pub fn start(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRep
 
 /// Disables unregistered paths, because the LUN would reject writes over them and the filesystem would see I/O errors.
 /// A path is enabled again once it has recovered and is registered.
-fn without_the_lost(device: &BlockDevice) -> Option<String> {
+fn disable_unregistered_paths(device: &BlockDevice) -> Option<String> {
     let (map, lost) = (device.map()?, device.unregistered());
     let unused = map.paths().ok().flatten().unwrap_or_default().into_iter().filter(|path| !path.is_used);
     for path in unused.filter(|path| !lost.contains(&path.number)) {
@@ -67,7 +67,7 @@ fn without_the_lost(device: &BlockDevice) -> Option<String> {
     ))
 }
 
-fn take_it(device: &mut impl Reservations, lun: &LunResource, key: ReservationKey) -> Result<(), String> {
+fn reserve(device: &mut impl Reservations, lun: &LunResource, key: ReservationKey) -> Result<(), String> {
     let abort = if lun.abort { Abort::Yes } else { Abort::No };
     take(device, key, Policy { abort, preempt_foreign: lun.preempt_foreign }).map_err(|e| e.to_string())
 }
@@ -84,14 +84,14 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
     let mut device = match (BlockDevice::open(path), &free) {
         (Ok(device), _) => device,
         (Err(e), _) if block::is_absence(&e) => return Ok(()).into(),
-        (Err(e), Ok(())) => return left(lun, &format!("cannot open the device ({e})")),
+        (Err(e), Ok(())) => return released_with_warning(lun, &format!("cannot open the device ({e})")),
         // The registrations cannot be checked.
         (Err(_), Err(why)) => return Err(format!("{}: {why}", lun.device)).into(),
     };
     if let Err(why) = free {
         // If this ownership is not registered, the next owner's reservation blocks the remaining user.
         return match device.keys() {
-            Ok(keys) if !keys.iter().any(|other| other.is_of(key)) => left(lun, &why),
+            Ok(keys) if !keys.iter().any(|other| other.is_of(key)) => released_with_warning(lun, &why),
             Ok(_) | Err(_) => Err(format!("{}: {why}", lun.device)).into(),
         };
     }
@@ -100,11 +100,11 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
     match give_up(&mut device, key) {
         // Acquisition begins with the same command, so an unsupported device was never registered.
         Ok(()) | Err(PrFault::Unsupported { .. }) => Ok(()).into(),
-        Err(fault) => left(lun, &format!("cannot unregister this node's key ({fault})")),
+        Err(fault) => released_with_warning(lun, &format!("cannot unregister this node's key ({fault})")),
     }
 }
 
-fn left(lun: &LunResource, why: &str) -> TaskReport {
+fn released_with_warning(lun: &LunResource, why: &str) -> TaskReport {
     let note = format!(
         "{}: {why}. If this node is still registered with the LUN, the next owner will remove that registration",
         lun.device
@@ -128,15 +128,15 @@ mod tests {
     use crate::resource::reservation::memory::{MemoryLun, Nexus};
 
     #[test]
-    fn what_the_resource_says_decides_whether_a_strangers_lun_is_taken() {
+    fn a_foreign_registration_is_preempted_only_if_configured() {
         let key = ReservationKey::of(ClusterId(1), NodeId(1), Token(5)).unwrap();
         let mut device = MemoryLun::new();
         device.occupy(Nexus(9), ReservationKey(1), None);
         let mut lun = LunResource { device: "/dev/x".to_owned(), abort: true, preempt_foreign: false };
-        let why = take_it(&mut device.port(Nexus(1)), &lun, key).unwrap_err();
+        let why = reserve(&mut device.port(Nexus(1)), &lun, key).unwrap_err();
         assert!(why.contains("0x0000000000000001"), "{why}");
         lun.preempt_foreign = true;
-        take_it(&mut device.port(Nexus(1)), &lun, key).unwrap();
+        reserve(&mut device.port(Nexus(1)), &lun, key).unwrap();
         assert!(!device.is_registered(Nexus(9)));
     }
 

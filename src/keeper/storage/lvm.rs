@@ -45,7 +45,7 @@ struct Row {
 }
 
 /// Parses a boolean field, which LVM prints as a word or an empty string, or as a number if so configured.
-fn is_so(field: &str) -> bool {
+fn is_true(field: &str) -> bool {
     !matches!(field, "" | "0" | "-1")
 }
 
@@ -57,13 +57,13 @@ impl Group {
         let first = rows.first()?;
         let mut group = Self {
             owner: first.vg_systemid.clone(),
-            is_shared: is_so(&first.vg_shared) || is_so(&first.vg_clustered),
-            is_exported: is_so(&first.vg_exported),
-            is_autoactivated: is_so(&first.vg_autoactivation),
+            is_shared: is_true(&first.vg_shared) || is_true(&first.vg_clustered),
+            is_exported: is_true(&first.vg_exported),
+            is_autoactivated: is_true(&first.vg_autoactivation),
             ..Self::default()
         };
         for row in rows {
-            if is_so(&row.pv_missing) {
+            if is_true(&row.pv_missing) {
                 group.missing.push(row.pv_uuid);
             } else {
                 group.devices.push(row.pv_name);
@@ -123,7 +123,7 @@ fn words(words: &[&str]) -> Vec<String> {
 pub fn inactive(volumes: &str) -> Vec<&str> {
     let rows = volumes.lines().map(|line| line.trim().split('|').map(str::trim).collect::<Vec<_>>());
     let idle = rows.filter_map(|row| match row[..] {
-        [name, active, skipped] if !is_so(active) && !is_so(skipped) => Some(name),
+        [name, active, skipped] if !is_true(active) && !is_true(skipped) => Some(name),
         _ => None,
     });
     idle.collect()
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     /// A group of `n1` on two devices, as LVM 2.03.16 writes it, most fields left out.
-    const SAID: &str = r#"
+    const REPORT: &str = r#"
   {
       "report": [
           {
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn a_group_is_read_with_all_its_devices() {
-        let group = Group::read(SAID).unwrap();
+        let group = Group::read(REPORT).unwrap();
         assert_eq!((group.owner.as_str(), group.devices.join(" ").as_str()), ("n1", "/dev/sda /dev/sdb"));
         assert_eq!(group.obstacle("n2"), None);
         for nothing in ["", "no json", r#"{"report":[{"vg":[]}]}"#] {
@@ -162,29 +162,29 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_not_so_yet_is_changed() {
+    fn only_necessary_changes_are_planned() {
         let taken = "vgchange -y --systemid n2 --config local/extra_system_ids=[\"n1\"] vg1";
         let quiet = "vgchange --setautoactivation n vg1";
-        assert_eq!(changes(SAID, "n2"), [taken, quiet]);
-        assert_eq!(changes(SAID, "n1"), [quiet]);
-        let is_off = SAID.replace("enabled", "");
+        assert_eq!(changes(REPORT, "n2"), [taken, quiet]);
+        assert_eq!(changes(REPORT, "n1"), [quiet]);
+        let is_off = REPORT.replace("enabled", "");
         assert_eq!(changes(&is_off, "n1"), Vec::<String>::new());
         // LVM before 2.03.12 does not know the setting.
-        assert_eq!(changes(&SAID.replace("vg_autoactivation", "vg_other"), "n2"), [taken]);
+        assert_eq!(changes(&REPORT.replace("vg_autoactivation", "vg_other"), "n2"), [taken]);
         assert_eq!(changes(&is_off.replace("\"n1\"", "\"\""), "n2"), ["vgchange -y --systemid n2 vg1"]);
     }
 
     #[test]
-    fn what_cannot_be_taken_over_is_refused_with_the_way_out() {
-        let is_missing = SAID
+    fn an_impossible_takeover_is_refused_with_a_remedy() {
+        let is_missing = REPORT
             .replace("/dev/sdb", "[unknown]")
             .replace("\"bbb\", \"pv_missing\":\"\"", "\"bbb\", \"pv_missing\":\"missing\"");
         let group = Group::read(&is_missing).unwrap();
         assert_eq!((group.devices.join(" ").as_str(), group.obstacle("n1")), ("/dev/sda", None));
         let others = [
             (is_missing.clone(), "missing on this node: bbb"),
-            (SAID.replace("\"vg_exported\":\"\"", "\"vg_exported\":\"exported\""), "vgimport"),
-            (SAID.replace("\"vg_shared\":\"\"", "\"vg_shared\":\"shared\""), "--lock-type none"),
+            (REPORT.replace("\"vg_exported\":\"\"", "\"vg_exported\":\"exported\""), "vgimport"),
+            (REPORT.replace("\"vg_shared\":\"\"", "\"vg_shared\":\"shared\""), "--lock-type none"),
         ];
         for (said, words) in others {
             let why = Group::read(&said).unwrap().obstacle("n2").unwrap_or_default();

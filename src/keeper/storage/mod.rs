@@ -113,7 +113,7 @@ pub enum Act {
     Undo,
     /// Monitor an acquired LUN until there is something to report.
     Watch,
-    /// Discard the queued writes of a network mount. It runs beside other operations, and `Undo` still follows.
+    /// Discard the queued writes of a network mount. It runs alongside other operations, and `Undo` still follows.
     Abort,
 }
 

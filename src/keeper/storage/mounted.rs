@@ -24,9 +24,9 @@ use crate::host::mounts::{self, Mounted};
 use crate::keeper_protocol::Place;
 
 /// Interval for detecting changes that cause no notification.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After a scan, the thread sleeps this many times as long, which bounds the cost of a large, busy mount table.
-const PART: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 
 /// The identity and initial state of a mount created by pkgctl.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ impl Mark {
     }
 
     /// Describes how the mount was lost; `None` if it is intact.
-    fn trouble(&self, table: &[Mounted]) -> Option<String> {
+    fn loss_reason(&self, table: &[Mounted]) -> Option<String> {
         let point = &self.point;
         let Some(own) = self.find(table) else { return Some(format!("{point} was unmounted by another process")) };
         if own.point != *point {
@@ -125,9 +125,9 @@ struct Loss {
 pub struct MountWatch {
     marks: Arc<Mutex<Marks>>,
     /// Wakes the monitor thread when a mark is added.
-    more: Arc<EventFd>,
+    mark_added: Arc<EventFd>,
     /// Wakes the keeper.
-    news: Arc<EventFd>,
+    loss_ready: Arc<EventFd>,
     /// Moved to the monitor thread when it starts.
     sender: Option<Sender<Loss>>,
 }
@@ -136,7 +136,7 @@ pub struct MountWatch {
 #[derive(Debug)]
 pub struct Losses {
     marks: Arc<Mutex<Marks>>,
-    news: Arc<EventFd>,
+    loss_ready: Arc<EventFd>,
     losses: Receiver<Loss>,
 }
 
@@ -145,10 +145,15 @@ pub struct Losses {
 /// # Errors
 /// An eventfd cannot be created.
 pub fn watch() -> Result<(MountWatch, Losses), Errno> {
-    let bell = || EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK).map(Arc::new);
-    let (marks, news, (sender, losses)) = (Arc::<Mutex<Marks>>::default(), bell()?, channel());
-    let watch = MountWatch { marks: Arc::clone(&marks), more: bell()?, news: Arc::clone(&news), sender: Some(sender) };
-    Ok((watch, Losses { marks, news, losses }))
+    let eventfd = || EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK).map(Arc::new);
+    let (marks, loss_ready, (sender, losses)) = (Arc::<Mutex<Marks>>::default(), eventfd()?, channel());
+    let watch = MountWatch {
+        marks: Arc::clone(&marks),
+        mark_added: eventfd()?,
+        loss_ready: Arc::clone(&loss_ready),
+        sender: Some(sender),
+    };
+    Ok((watch, Losses { marks, loss_ready, losses }))
 }
 
 impl MountWatch {
@@ -159,12 +164,15 @@ impl MountWatch {
     pub fn add(&mut self, place: Place, mark: Mark) -> io::Result<()> {
         lock(&self.marks).add(place, mark);
         if let Some(sender) = self.sender.take() {
-            let eyes =
-                Eyes { marks: Arc::clone(&self.marks), more: Arc::clone(&self.more), news: Arc::clone(&self.news) };
+            let monitor = Monitor {
+                marks: Arc::clone(&self.marks),
+                mark_added: Arc::clone(&self.mark_added),
+                loss_ready: Arc::clone(&self.loss_ready),
+            };
             let table = File::open("/proc/self/mountinfo")?;
-            thread::Builder::new().name("pkgctl-mounts".into()).spawn(move || eyes.look(&table, &sender))?;
+            thread::Builder::new().name("pkgctl-mounts".into()).spawn(move || monitor.run(&table, &sender))?;
         }
-        self.more.write(1)?;
+        self.mark_added.write(1)?;
         Ok(())
     }
 
@@ -191,7 +199,7 @@ impl Losses {
     /// The next lost mount, with the reason. Each loss is reported once. Call this until it returns `None`.
     pub fn next(&self) -> Option<(Place, String)> {
         // Reset the eventfd first, so that no wakeup is lost.
-        let _ = self.news.read();
+        let _ = self.loss_ready.read();
         loop {
             let Loss { place, number, why } = self.losses.try_recv().ok()?;
             // The resource may have been stopped or mounted again in the meantime.
@@ -205,40 +213,40 @@ impl Losses {
 impl AsFd for Losses {
     /// Readable when [`Losses::next`] has something.
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.news.as_fd()
+        self.loss_ready.as_fd()
     }
 }
 
 /// The state of the monitor thread.
-struct Eyes {
+struct Monitor {
     marks: Arc<Mutex<Marks>>,
-    more: Arc<EventFd>,
-    news: Arc<EventFd>,
+    mark_added: Arc<EventFd>,
+    loss_ready: Arc<EventFd>,
 }
 
-impl Eyes {
-    fn look(&self, table: &File, losses: &Sender<Loss>) {
+impl Monitor {
+    fn run(&self, table: &File, losses: &Sender<Loss>) {
         // A loss is reported once per mount.
-        let mut told: BTreeSet<u64> = BTreeSet::new();
+        let mut reported: BTreeSet<u64> = BTreeSet::new();
         loop {
             let begun = boot_now();
             let marks = lock(&self.marks).staying();
-            told.retain(|number| marks.iter().any(|(_, staying, _)| staying == number));
+            reported.retain(|number| marks.iter().any(|(_, staying, _)| staying == number));
             let is_any = !marks.is_empty();
             let mounted = if is_any { mounts::of_process(None).unwrap_or_default() } else { Vec::new() };
             // An empty table is one that could not be read.
             for (place, number, mark) in marks.into_iter().filter(|_| !mounted.is_empty()) {
-                let why = mark.trouble(&mounted).or_else(|| mark.has_stopped());
+                let why = mark.loss_reason(&mounted).or_else(|| mark.has_stopped());
                 let Some(why) = why else { continue };
-                if !told.insert(number) {
+                if !reported.insert(number) {
                     continue;
                 }
                 if losses.send(Loss { place, number, why }).is_err() {
                     return;
                 }
-                let _ = self.news.write(1);
+                let _ = self.loss_ready.write(1);
             }
-            let pause = boot_now().since(begun) * PART;
+            let pause = boot_now().since(begun) * PAUSE_FACTOR;
             let _ = poll(&mut [], PollTimeout::try_from(pause).unwrap_or(PollTimeout::ZERO));
             self.wait(table, is_any);
         }
@@ -246,14 +254,15 @@ impl Eyes {
 
     fn wait(&self, table: &File, is_any: bool) {
         let changed = PollFlags::POLLPRI | PollFlags::POLLERR;
-        let mut watched = [PollFd::new(self.more.as_fd(), PollFlags::POLLIN), PollFd::new(table.as_fd(), changed)];
+        let mut watched =
+            [PollFd::new(self.mark_added.as_fd(), PollFlags::POLLIN), PollFd::new(table.as_fd(), changed)];
         // Ignore the mount table while there is nothing to monitor.
         let (watched, within) = match is_any {
-            true => (&mut watched[..], PollTimeout::try_from(LOOK_EVERY).unwrap_or(PollTimeout::MAX)),
+            true => (&mut watched[..], PollTimeout::try_from(POLL_INTERVAL).unwrap_or(PollTimeout::MAX)),
             false => (&mut watched[..1], PollTimeout::NONE),
         };
         let _ = poll(watched, within);
-        let _ = self.more.read();
+        let _ = self.mark_added.read();
     }
 }
 
@@ -280,27 +289,27 @@ mod tests {
     }
 
     #[test]
-    fn every_way_in_which_a_mount_is_lost_is_told_apart() {
+    fn each_kind_of_loss_has_its_own_message() {
         let table = vec![mounted(1, 0, 0, "/"), mounted(2, 1, 1, "/srv/x")];
         let mark = Mark::of(&table, "/srv/x").unwrap();
-        assert_eq!((mark.trouble(&table), Mark::of(&table, "/srv")), (None, None));
-        let told = |change: &dyn Fn(&mut Vec<Mounted>)| {
+        assert_eq!((mark.loss_reason(&table), Mark::of(&table, "/srv")), (None, None));
+        let reported = |change: &dyn Fn(&mut Vec<Mounted>)| {
             let mut table = table.clone();
             change(&mut table);
-            mark.trouble(&table).unwrap_or_default()
+            mark.loss_reason(&table).unwrap_or_default()
         };
-        assert!(told(&|table| drop(table.pop())).contains("was unmounted"));
+        assert!(reported(&|table| drop(table.pop())).contains("was unmounted"));
         let by_another = |table: &mut Vec<Mounted>| table[1].device = "7:5".parse().unwrap();
-        assert!(told(&by_another).contains("was unmounted"), "its number was given to another mount");
-        assert!(told(&|table| table[1].point = "/srv/y".to_owned()).contains("was moved to /srv/y"));
-        let over_it = told(&|table| table.push(mounted(3, 2, 2, "/srv/x")));
+        assert!(reported(&by_another).contains("was unmounted"), "its number was given to another mount");
+        assert!(reported(&|table| table[1].point = "/srv/y".to_owned()).contains("was moved to /srv/y"));
+        let over_it = reported(&|table| table.push(mounted(3, 2, 2, "/srv/x")));
         assert!(over_it.contains("/dev/loop2 was mounted over /srv/x, at /srv/x"), "{over_it}");
-        assert!(told(&|table| table.push(mounted(3, 1, 2, "/srv"))).contains("over /srv/x, at /srv,"));
-        assert!(told(&|table| table[1].is_read_only = true).contains("is no longer writable"));
+        assert!(reported(&|table| table.push(mounted(3, 1, 2, "/srv"))).contains("over /srv/x, at /srv,"));
+        assert!(reported(&|table| table[1].is_read_only = true).contains("is no longer writable"));
     }
 
     #[test]
-    fn a_mount_with_the_number_of_the_lost_one_is_told_when_it_is_lost_too() {
+    fn a_second_loss_with_a_reused_mount_id_is_reported() {
         let (mut watch, losses) = watch().unwrap();
         let place = Place {
             package: "testpkg1".parse().unwrap(),
@@ -319,9 +328,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_mounted_read_only_is_as_it_was() {
+    fn an_initially_read_only_mount_is_not_lost() {
         let mut table = vec![mounted(1, 0, 0, "/"), mounted(2, 1, 1, "/srv/x")];
         table[1].is_read_only = true;
-        assert_eq!(Mark::of(&table, "/srv/x").unwrap().trouble(&table), None);
+        assert_eq!(Mark::of(&table, "/srv/x").unwrap().loss_reason(&table), None);
     }
 }

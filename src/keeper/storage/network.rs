@@ -27,7 +27,7 @@ pub(super) fn start(network: &FilesystemResource, others: &Others) -> Result<Mar
     let table = mounts::of_process(None).map_err(|e| named(e.to_string()))?;
     match Mark::of(&table, &point).filter(|_| ran.code == Some(0)) {
         Some(mark) => Ok(mark),
-        None => Err(named(format!("the mount failed with {}: {}", ran.how(), ran.complaint()))),
+        None => Err(named(format!("the mount failed with {}: {}", ran.describe_exit(), ran.error_text()))),
     }
 }
 

@@ -41,21 +41,21 @@ struct Watch {
     /// The registered paths.
     good: BTreeMap<DeviceNumber, Identity>,
     /// Disks that are not paths of this LUN.
-    strangers: BTreeMap<DeviceNumber, Identity>,
+    unrelated: BTreeMap<DeviceNumber, Identity>,
     /// The probes in progress: at most one per path, however long it hangs.
-    asked: BTreeMap<DeviceNumber, PathProbe>,
+    probes: BTreeMap<DeviceNumber, PathProbe>,
 }
 
 /// Monitors the LUN until a path recovers or another node takes over.
 pub fn watch(lun: &LunResource, key: ReservationKey) -> TaskReport {
-    let mut said = None;
+    let mut last_error = None;
     loop {
         match begin(lun, key) {
             Ok(Some(watch)) => return watch.run(&lun.device),
             Ok(None) => return Err(format!("{}: {}", lun.device, overtaken())).into(),
             // No path is responding.
-            Err(why) if said.as_ref() == Some(&why) => wait(None, WHILE_ALL_ARE_THERE),
-            Err(why) => eprintln!("{}: {}; retrying", lun.device, said.insert(why)),
+            Err(why) if last_error.as_ref() == Some(&why) => wait(None, WHILE_ALL_ARE_THERE),
+            Err(why) => eprintln!("{}: {}; retrying", lun.device, last_error.insert(why)),
         }
     }
 }
@@ -68,8 +68,8 @@ fn begin(lun: &LunResource, key: ReservationKey) -> Result<Option<Watch>, String
     let Some(key) = keys.into_iter().find(|other| other.is_of(key)) else { return Ok(None) };
     let first = map.paths().ok().flatten().unwrap_or_default().into_iter().next();
     let unit = first.and_then(|path| unit_of(path.number));
-    let (good, strangers, asked) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    Ok(Some(Watch { map, key, unit, good, strangers, asked }))
+    let (good, unrelated, probes) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    Ok(Some(Watch { map, key, unit, good, unrelated, probes }))
 }
 
 fn overtaken() -> String {
@@ -86,15 +86,15 @@ impl Watch {
         loop {
             let mut is_one_missing = false;
             for path in self.candidates() {
-                match self.tend(path) {
-                    Ok(Tended::Good) => {}
-                    Ok(Tended::Missing) => is_one_missing = true,
-                    Ok(Tended::Back) => {
+                match self.check_path(path) {
+                    Ok(PathState::Good) => {}
+                    Ok(PathState::Missing) => is_one_missing = true,
+                    Ok(PathState::Back) => {
                         let name = name_of(path);
                         let text = format!("{device}: path {name} has recovered and is registered and in use again");
                         return TaskReport { note: Some(text), is_watched: true, ..Ok(()).into() };
                     }
-                    Ok(Tended::Overtaken) => return Err(format!("{device}: {}", overtaken())).into(),
+                    Ok(PathState::Overtaken) => return Err(format!("{device}: {}", overtaken())).into(),
                     Err(fault) => {
                         is_one_missing = true;
                         if faults.insert(path, fault.clone()).as_ref() != Some(&fault) {
@@ -103,7 +103,7 @@ impl Watch {
                     }
                 }
             }
-            self.end_strays();
+            self.preempt_stale_keys();
             wait(events.as_ref(), if is_one_missing { WHILE_ONE_IS_MISSING } else { WHILE_ALL_ARE_THERE });
         }
     }
@@ -117,61 +117,61 @@ impl Watch {
         let numbers = disks.filter_map(|disk| fs::read_to_string(disk.path().join("dev")).ok()?.trim().parse().ok());
         for number in numbers.filter(|number| !all.contains(number)).collect::<Vec<DeviceNumber>>() {
             let Some(identity) = identity_of(number) else { continue };
-            if self.strangers.get(&number) == Some(&identity) {
+            if self.unrelated.get(&number) == Some(&identity) {
                 continue;
             }
             match unit_of(number).as_ref() == Some(unit) {
                 true => all.push(number),
-                false => drop(self.strangers.insert(number, identity)),
+                false => drop(self.unrelated.insert(number, identity)),
             }
         }
         all
     }
 
-    fn tend(&mut self, path: DeviceNumber) -> Result<Tended, PrFault> {
+    fn check_path(&mut self, path: DeviceNumber) -> Result<PathState, PrFault> {
         let identity = identity_of(path).unwrap_or_default();
         if self.good.get(&path) == Some(&identity) {
-            return Ok(Tended::Good);
+            return Ok(PathState::Good);
         }
         if !is_running(path) {
-            return Ok(Tended::Missing);
+            return Ok(PathState::Missing);
         }
-        let Some(node) = map::node(path) else { return Ok(Tended::Missing) };
-        let question = match self.asked.remove(&path) {
-            Some(question) => question,
+        let Some(node) = map::node(path) else { return Ok(PathState::Missing) };
+        let probe = match self.probes.remove(&path) {
+            Some(probe) => probe,
             None => PathProbe::begin(&node).map_err(|errno| failed(errno.desc()))?,
         };
-        match question.within(WHILE_ONE_IS_MISSING) {
+        match probe.within(WHILE_ONE_IS_MISSING) {
             None => {
-                self.asked.insert(path, question);
-                Ok(Tended::Missing)
+                self.probes.insert(path, probe);
+                Ok(PathState::Missing)
             }
-            Some(false) => Ok(Tended::Missing),
-            Some(true) => self.take_in(path, identity),
+            Some(false) => Ok(PathState::Missing),
+            Some(true) => self.register_path(path, identity),
         }
     }
 
-    fn take_in(&mut self, path: DeviceNumber, identity: Identity) -> Result<Tended, PrFault> {
+    fn register_path(&mut self, path: DeviceNumber, identity: Identity) -> Result<PathState, PrFault> {
         let mut device = BlockDevice::open_path(self.map, path).map_err(|e| failed(&e.to_string()))?;
-        let tended = match device.is_registered(self.key)? {
+        let state = match device.is_registered(self.key)? {
             true => {
                 // An interrupted attempt may have left the path disabled. Failure is harmless for a path outside the
                 // map, which is unused.
                 let _ = device.admit(0);
-                Tended::Good
+                PathState::Good
             }
             false => match come_back(&mut device, 0, self.key)? {
-                PathOutcome::Admitted => Tended::Back,
-                PathOutcome::Overtaken => return Ok(Tended::Overtaken),
+                PathOutcome::Admitted => PathState::Back,
+                PathOutcome::Overtaken => return Ok(PathState::Overtaken),
             },
         };
         self.good.insert(path, identity);
-        Ok(tended)
+        Ok(state)
     }
 
     /// Preempts keys of older ownerships that have reappeared. A former owner's multipathd can register a recovered
     /// path if its machine stalled between the check and the command.
-    fn end_strays(&self) {
+    fn preempt_stale_keys(&self) {
         let Some(path) = self.good.keys().next() else { return };
         let Ok(mut device) = BlockDevice::open_path(self.map, *path) else { return };
         let own = self.key.meaning().map(|meaning| meaning.token);
@@ -185,7 +185,7 @@ impl Watch {
     }
 }
 
-enum Tended {
+enum PathState {
     /// Already registered.
     Good,
     /// Not responding.

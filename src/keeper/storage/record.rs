@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_undoes_in_reverse_what_an_earlier_one_of_this_boot_did() {
+    fn the_next_keeper_finds_the_tasks_in_reverse_order() {
         let dir = tempfile::tempdir().unwrap();
         let [lun, filesystem] = tasks();
         let mut record = Record::open(dir.path()).unwrap();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_before_a_start_is_known_in_the_next_life_until_the_start_has_succeeded() {
+    fn preexisting_use_is_recorded_until_the_start_succeeds() {
         let dir = tempfile::tempdir().unwrap();
         let [lun, filesystem] = tasks();
         let mut record = Record::open(dir.path()).unwrap();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_written_is_not_recorded_and_what_is_recorded_needs_no_writing() {
+    fn a_failed_write_adds_nothing_and_a_listed_task_needs_no_write() {
         let dir = tempfile::tempdir().unwrap();
         let run_dir = dir.path().join("run");
         fs::create_dir(&run_dir).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn another_boots_record_is_nothing_and_one_that_cannot_be_read_is_an_error() {
+    fn another_boots_record_is_ignored_and_a_corrupt_one_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let mut record = Record::open(dir.path()).unwrap();
         record.content.boot = "another".to_owned();

@@ -33,16 +33,18 @@ pub fn run(words: &[OsString]) -> ExitCode {
         eprintln!("pkgctl storage is an internal command started by the keeper; nothing was done");
         return ExitCode::from(2);
     };
-    let line = match io::stdin().as_fd().try_clone_to_owned() {
+    let socket = match io::stdin().as_fd().try_clone_to_owned() {
         Ok(fd) => Arc::new(Packets::from_fd(fd)),
         Err(error) => {
             eprintln!("pkgctl storage: the control socket is missing: {error}; nothing was done");
             return ExitCode::FAILURE;
         }
     };
-    let told = match begin(&line, parent, first) {
-        Ok(order) => answer(&line, &carry_out(&order)),
-        Err(errno) => answer(&line, &Err(format!("cannot set up the storage helper process: {}", errno.desc())).into()),
+    let told = match begin(&socket, parent, first) {
+        Ok(order) => answer(&socket, &carry_out(&order)),
+        Err(errno) => {
+            answer(&socket, &Err(format!("cannot set up the storage helper process: {}", errno.desc())).into())
+        }
     };
     // The reply fails if the keeper is gone.
     told.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -61,15 +63,15 @@ fn parse(words: &[OsString]) -> Option<(Pid, Option<BootTime>)> {
 
 /// Sets PDEATHSIG and arms the timer before reading the order. The keeper sends the order once it has recorded this
 /// process.
-fn begin(line: &Arc<Packets>, parent: Pid, first: Option<BootTime>) -> Result<Order, Errno> {
+fn begin(socket: &Arc<Packets>, parent: Pid, first: Option<BootTime>) -> Result<Order, Errno> {
     die_with_parent(parent)?;
     setsid()?;
     block_signals()?;
     keep_children();
     let (orders, order): (Sender<Result<Order, Errno>>, Receiver<_>) = mpsc::channel();
-    let line = Arc::clone(line);
+    let socket = Arc::clone(socket);
     let listen = move || {
-        let Err(errno) = listen(&line, first, &orders);
+        let Err(errno) = listen(&socket, first, &orders);
         // After the order, an error means that the keeper has died, which PDEATHSIG handles.
         let _ = orders.send(Err(errno));
     };
@@ -79,7 +81,11 @@ fn begin(line: &Arc<Packets>, parent: Pid, first: Option<BootTime>) -> Result<Or
 
 /// Receives the order and deadline updates. Runs on its own thread because the operation may block in the kernel. The
 /// timer kills the whole process.
-fn listen(line: &Packets, first: Option<BootTime>, orders: &Sender<Result<Order, Errno>>) -> Result<Infallible, Errno> {
+fn listen(
+    socket: &Packets,
+    first: Option<BootTime>,
+    orders: &Sender<Result<Order, Errno>>,
+) -> Result<Infallible, Errno> {
     let mut timer = match first {
         None => None,
         Some(at) => {
@@ -89,7 +95,7 @@ fn listen(line: &Packets, first: Option<BootTime>, orders: &Sender<Result<Order,
         }
     };
     loop {
-        let packet = line.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
+        let packet = socket.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
         match (deadline(&packet.bytes), &mut timer) {
             (Some(at), Some(timer)) => timer.arm(at)?,
             (Some(_), None) => {}
@@ -101,8 +107,8 @@ fn listen(line: &Packets, first: Option<BootTime>, orders: &Sender<Result<Order,
     }
 }
 
-fn answer(line: &Packets, answer: &TaskReport) -> Result<(), Errno> {
-    line.send(&codec::encode(answer), &[], None, Wait::Forever)
+fn answer(socket: &Packets, answer: &TaskReport) -> Result<(), Errno> {
+    socket.send(&codec::encode(answer), &[], None, Wait::Forever)
 }
 
 fn carry_out(order: &Order) -> TaskReport {
@@ -150,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_of_anybody_but_the_keeper_are_refused() {
+    fn malformed_arguments_are_rejected() {
         let words = |text: &str| text.split(' ').map(OsString::from).collect::<Vec<_>>();
         assert_eq!(parse(&words("/srv/x 12 34")), Some((Pid::from_raw(12), Some(BootTime(34)))));
         assert_eq!(parse(&words("/srv/x 12 -")), Some((Pid::from_raw(12), None)));

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 /// The search path.
 const DIRECTORIES: [&str; 2] = ["/sbin", "/usr/sbin"];
 /// Maximum characters of a tool's output quoted in a message.
-const SAID_MAX_CHARS: usize = 300;
+const OUTPUT_MAX_CHARS: usize = 300;
 
 /// The result of running a tool.
 #[derive(Debug)]
@@ -21,20 +21,20 @@ pub struct Ran {
     /// Its standard output.
     pub output: String,
     /// Standard output and error as a single truncated line.
-    pub said: String,
+    pub summary: String,
     /// Standard error as a single truncated line.
     errors: String,
 }
 
 impl Ran {
     /// Describes the exit status, such as `exit code 5`.
-    pub fn how(&self) -> String {
+    pub fn describe_exit(&self) -> String {
         self.code.map_or_else(|| "a signal".to_owned(), |code| format!("exit code {code}"))
     }
 
     /// Standard error, or the standard output if that is empty.
-    pub fn complaint(&self) -> &str {
-        if self.errors.is_empty() { &self.said } else { &self.errors }
+    pub fn error_text(&self) -> &str {
+        if self.errors.is_empty() { &self.summary } else { &self.errors }
     }
 }
 
@@ -52,11 +52,11 @@ pub fn run(name: &str, arguments: &[&str]) -> Result<Ran, String> {
     // SAFETY: one system call, between fork and exec.
     unsafe { command.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)) };
     let Output { status, stdout, stderr } = command.output().map_err(|e| format!("cannot run {name}: {e}"))?;
-    let (said, errors) = (in_a_line(&[&stdout[..], &stderr[..]].concat()), in_a_line(&stderr));
-    Ok(Ran { code: status.code(), output: String::from_utf8_lossy(&stdout).into_owned(), said, errors })
+    let (summary, errors) = (in_a_line(&[&stdout[..], &stderr[..]].concat()), in_a_line(&stderr));
+    Ok(Ran { code: status.code(), output: String::from_utf8_lossy(&stdout).into_owned(), summary, errors })
 }
 
 fn in_a_line(text: &[u8]) -> String {
     let line = String::from_utf8_lossy(text).split_whitespace().collect::<Vec<_>>().join(" ");
-    line.chars().take(SAID_MAX_CHARS).collect()
+    line.chars().take(OUTPUT_MAX_CHARS).collect()
 }

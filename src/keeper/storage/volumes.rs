@@ -25,20 +25,20 @@ pub fn start(resource: &VolumeGroupResource, others: &Others) -> Result<(), Stri
     let name = &resource.group;
     let named = |why: String| format!("{name}: {why}");
     let own = own_id().map_err(named)?;
-    let group = look(name).map_err(named)?;
+    let group = query_group(name).map_err(named)?;
     if !resource.unfenced {
-        lies_on_luns(&group, others).map_err(named)?;
+        check_on_reserved_devices(&group, others).map_err(named)?;
     }
     match group.obstacle(&own) {
         Some(why) => return Err(named(why)),
-        None => group.changes(name, &own).iter().try_for_each(|change| ask(change).map(drop)).map_err(named)?,
+        None => group.changes(name, &own).iter().try_for_each(|change| run_lvm(change).map(drop)).map_err(named)?,
     }
     activate(name).map_err(named)
 }
 
 /// This node's LVM system ID.
 fn own_id() -> Result<String, String> {
-    let said = ask(&["systemid"])?;
+    let said = run_lvm(&["systemid"])?;
     system_id(&said).map(str::to_owned).ok_or_else(|| {
         "LVM has no system ID on this node, which it needs to keep other nodes from using the volume group. Set \
          system_id_source = \"uname\" in the global section of /etc/lvm/lvm.conf on every node of the package"
@@ -46,20 +46,20 @@ fn own_id() -> Result<String, String> {
     })
 }
 
-fn look(name: &str) -> Result<Group, String> {
+fn query_group(name: &str) -> Result<Group, String> {
     let arguments = ["vgs", "--foreign", "--shared", "--reportformat", "json", "-o", FIELDS, name];
     let ran = run(LVM, &arguments)?;
     Group::read(&ran.output).ok_or_else(|| {
         format!(
             "LVM cannot find the volume group on this node ({}). Check that its LUNs are mapped to this node (lsblk) \
              and that LVM may use them (lvmdevices, and filter in /etc/lvm/lvm.conf)",
-            ran.complaint()
+            ran.error_text()
         )
     })
 }
 
 /// Checks that the group is entirely on the package's reserved devices. Otherwise another node could write to it.
-fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
+fn check_on_reserved_devices(group: &Group, others: &Others) -> Result<(), String> {
     let luns = others.ours.iter().filter_map(|task| match task {
         Task::Lun { lun, .. } => block::number(Path::new(&lun.device)).ok(),
         Task::Filesystem(_) | Task::VolumeGroup(_) => None,
@@ -83,10 +83,10 @@ fn lies_on_luns(group: &Group, others: &Others) -> Result<(), String> {
 }
 
 fn activate(name: &str) -> Result<(), String> {
-    ask(&["vgchange", "-ay", name])?;
+    run_lvm(&["vgchange", "-ay", name])?;
     // `vgchange` succeeds even if it activates nothing.
     let fields = "lv_name,lv_active,lv_skip_activation";
-    let volumes = ask(&["lvs", "--noheadings", "--separator", "|", "-o", fields, name])?;
+    let volumes = run_lvm(&["lvs", "--noheadings", "--separator", "|", "-o", fields, name])?;
     match inactive(&volumes)[..] {
         [] => Ok(()),
         ref idle => Err(format!(
@@ -98,12 +98,12 @@ fn activate(name: &str) -> Result<(), String> {
 }
 
 /// Runs an LVM command and returns its standard output.
-fn ask<S: AsRef<str>>(arguments: &[S]) -> Result<String, String> {
+fn run_lvm<S: AsRef<str>>(arguments: &[S]) -> Result<String, String> {
     let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
     let ran = run(LVM, &arguments)?;
     match ran.code {
         Some(0) => Ok(ran.output),
-        _ => Err(format!("'{}' failed with {}: {}", arguments.join(" "), ran.how(), ran.complaint())),
+        _ => Err(format!("'{}' failed with {}: {}", arguments.join(" "), ran.describe_exit(), ran.error_text())),
     }
 }
 

@@ -23,7 +23,7 @@ use crate::keeper_protocol::Exit;
 /// Keeps other users from obtaining a service's lease pipe.
 const PRIVATE_MODE: u32 = 0o700;
 /// Timeout for querying the exit status, which delays the package's next action.
-const SAYS_WITHIN_MS: u16 = 500;
+const QUERY_TIMEOUT_MS: u16 = 500;
 
 /// The entry point. Without a service, it sleeps until it is killed.
 pub fn run(arguments: &[OsString]) -> ExitCode {
@@ -40,7 +40,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     }
     let unit = unit.to_string_lossy();
     println!("pkgctl: {unit} has stopped; see `journalctl -u {unit}`");
-    match how(&unit) {
+    match query_exit(&unit) {
         Some(Exit::Code(code)) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
         Some(Exit::Signal(number)) => {
             let _ = SigSet::from(Signal::SIGTERM).thread_unblock();
@@ -63,31 +63,31 @@ fn stop_on_sigterm(unit: OsString) {
 }
 
 /// The exit status of the service's main process, if systemd reports it in time.
-fn how(unit: &str) -> Option<Exit> {
-    let asked = Command::new("systemctl")
+fn query_exit(unit: &str) -> Option<Exit> {
+    let systemctl = Command::new("systemctl")
         .args(["show", "--property=ExecMainCode,ExecMainStatus", unit])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn();
-    let mut asked = asked.ok()?;
-    let mut answer = asked.stdout.take()?;
+    let mut systemctl = systemctl.ok()?;
+    let mut answer = systemctl.stdout.take()?;
     // systemctl writes its output all at once. The timeout covers a hung systemd.
     let mut fds = [PollFd::new(answer.as_fd(), PollFlags::POLLIN)];
-    let is_there = poll(&mut fds, SAYS_WITHIN_MS).is_ok_and(|ready| ready > 0);
+    let is_there = poll(&mut fds, QUERY_TIMEOUT_MS).is_ok_and(|ready| ready > 0);
     if !is_there {
-        let _ = asked.kill();
+        let _ = systemctl.kill();
         return None;
     }
     let mut text = String::new();
     answer.read_to_string(&mut text).ok()?;
     // Otherwise it would count as a process that the service has left behind.
-    let _ = asked.wait();
-    read(&text)
+    let _ = systemctl.wait();
+    parse_exit(&text)
 }
 
 /// Parses systemctl's output, which has the code and status from waitid(2).
-fn read(text: &str) -> Option<Exit> {
+fn parse_exit(text: &str) -> Option<Exit> {
     let number =
         |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse::<i32>().ok());
     let status = number("ExecMainStatus")?;
@@ -120,10 +120,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_ends_as_the_service_did() {
-        let said = |code: i32, status: i32| read(&format!("ExecMainCode={code}\nExecMainStatus={status}\n"));
+    fn the_services_exit_status_is_parsed() {
+        let said = |code: i32, status: i32| parse_exit(&format!("ExecMainCode={code}\nExecMainStatus={status}\n"));
         assert_eq!(said(1, 3), Some(Exit::Code(3)));
         assert_eq!((said(2, 9), said(3, 11)), (Some(Exit::Signal(9)), Some(Exit::Signal(11))));
-        assert_eq!((said(0, 0), read("Failed to connect to bus\n")), (None, None));
+        assert_eq!((said(0, 0), parse_exit("Failed to connect to bus\n")), (None, None));
     }
 }

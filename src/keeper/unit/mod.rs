@@ -18,7 +18,7 @@
 //! An `unfenced` service is not killed: PID 1 stops it gracefully when its lease ends.
 
 mod anchor;
-mod end;
+mod kill_remaining;
 mod tie;
 
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub fn line(unit: &str) -> PathBuf {
 }
 
 pub use anchor::run as run_anchor;
-pub use end::run as run_end;
+pub use kill_remaining::run as run_end;
 pub use tie::run as run_tie;
 
 pub use crate::host::units::cgroup;

@@ -28,10 +28,10 @@ use crate::host::units::bond::Binding;
 use crate::host::units::tag::{Tag, Tracker};
 
 /// Intervals between scans for new process groups, before and after the first is found.
-const LOOK_SOON_MS: u16 = 5;
-const LOOK_EVERY_MS: u16 = 100;
+const FAST_POLL_INTERVAL_MS: u16 = 5;
+const POLL_INTERVAL_MS: u16 = 100;
 /// A oneshot unit may never have a process; the short interval is used for two seconds at most.
-const SOON_LOOKS_MAX: u64 = 400;
+const FAST_POLLS_MAX: u64 = 400;
 /// How long an anchor may take to listen.
 const LISTENS_WITHIN_MS: u16 = 2000;
 
@@ -55,7 +55,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
 }
 
 fn lease(unit: &str) -> io::Result<()> {
-    let line = Packets::from_fd(OwnedFd::from(reach(&line(unit))?));
+    let line = Packets::from_fd(OwnedFd::from(connect(&line(unit))?));
     let packet = line.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
     let pipe = packet.fds.into_iter().next().ok_or(Errno::EBADMSG)?;
     let binding = Binding::of(unit).unwrap_or_default();
@@ -85,10 +85,10 @@ fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::
     let stop_request = SignalFd::with_flags(&term, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let remaining = || tag.map(Tag::processes).unwrap_or_default();
     let (mut found, mut is_stopping) = (None, false);
-    for looks in 0_u64.. {
-        ties.look(unit, &mut found);
-        let is_starting = ties.of.is_empty() && looks < SOON_LOOKS_MAX;
-        let pause = if is_starting { LOOK_SOON_MS } else { LOOK_EVERY_MS };
+    for polls in 0_u64.. {
+        ties.scan(unit, &mut found);
+        let is_starting = ties.of.is_empty() && polls < FAST_POLLS_MAX;
+        let pause = if is_starting { FAST_POLL_INTERVAL_MS } else { POLL_INTERVAL_MS };
         let mut fds = [line.as_fd(), stop_request.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
         let _ = poll(&mut fds, PollTimeout::from(pause));
         if stop_request.read_signal()?.is_some() {
@@ -104,11 +104,11 @@ fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::
 }
 
 /// Connects to the anchor. Retries because on a busy machine systemd may start this unit before the anchor listens.
-fn reach(socket: &Path) -> io::Result<UnixStream> {
-    for _ in 0..LISTENS_WITHIN_MS / LOOK_SOON_MS {
+fn connect(socket: &Path) -> io::Result<UnixStream> {
+    for _ in 0..LISTENS_WITHIN_MS / FAST_POLL_INTERVAL_MS {
         match UnixStream::connect(socket) {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
-                let _ = poll(&mut [], PollTimeout::from(LOOK_SOON_MS));
+                let _ = poll(&mut [], PollTimeout::from(FAST_POLL_INTERVAL_MS));
             }
             other => return other,
         }
@@ -127,7 +127,7 @@ struct Ties {
 
 impl Ties {
     /// Ties the service's current process groups, and drops those that are gone because their ids may be reused.
-    fn look(&mut self, unit: &str, found: &mut Option<PathBuf>) {
+    fn scan(&mut self, unit: &str, found: &mut Option<PathBuf>) {
         if found.as_ref().is_none_or(|cgroup| !cgroup.is_dir()) {
             *found = cgroup::of(unit);
         }

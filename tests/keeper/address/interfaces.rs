@@ -14,7 +14,7 @@ use crate::scene::{
 
 const VIPS: [(&str, u8); 2] = [("10.0.0.100", 24), ("fd00::100", 64)];
 /// An unused MAC address.
-const NOBODY: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
+const UNUSED_MAC: Mac = Mac([2, 0, 0, 0, 0, 0x66]);
 
 fn vips() -> [IpAddr; 2] {
     VIPS.map(|(address, _)| address.parse().unwrap())
@@ -31,7 +31,7 @@ fn both_up(b: &mut Bench) -> [Place; 2] {
 
 /// Waits until the keeper reports the `wanted` interface fault, or no fault for `None`.
 fn await_interface(b: &mut Bench, wanted: Option<&str>) {
-    b.agent.hear(|frame| {
+    b.agent.wait_for(|frame| {
         let FromKeeper::Lease(view) = frame else { return None };
         let why = view.dead_interfaces.get(DEVICE);
         (why.is_some() == wanted.is_some() && why.is_none_or(|why| why.contains(wanted.unwrap_or("")))).then_some(())
@@ -48,17 +48,17 @@ fn none_lapsed(b: &mut Bench, places: &[Place]) {
     let place = places[0].clone();
     let ip = on_device(VIPS[0].0, VIPS[0].1);
     assert_eq!(b.agent.ask(Op::StartIp { place, ip }), OperationOutcome::Ok);
-    let lapsed = b.agent.heard().iter().find(|frame| matches!(frame, FromKeeper::Lapsed { .. }));
+    let lapsed = b.agent.received().iter().find(|frame| matches!(frame, FromKeeper::Lapsed { .. }));
     assert!(lapsed.is_none(), "{lapsed:?}");
 }
 
 #[test]
-fn neighbours_hear_of_a_new_hardware_address_and_of_a_link_that_is_back() {
+fn a_new_mac_address_or_restored_link_is_announced() {
     scene(|scene| {
         let mut b = Bench::leased();
         both_up(&mut b);
-        let forget = || scene.on_client(|| vips().map(|vip| set_neighbour(vip, NOBODY)));
-        let heard = |mac: Mac| {
+        let forget = || scene.on_client(|| vips().map(|vip| set_neighbour(vip, UNUSED_MAC)));
+        let received = |mac: Mac| {
             until(&format!("the client hears {mac}"), || {
                 scene.on_client(move || vips().into_iter().all(|vip| neighbour(vip) == Some(mac)))
             });
@@ -67,19 +67,19 @@ fn neighbours_hear_of_a_new_hardware_address_and_of_a_link_that_is_back() {
             forget();
             let mac = Mac([2, 0, 0, 0, 0, last]);
             set_mac(DEVICE, mac);
-            heard(mac);
+            received(mac);
         }
         scene.link(false);
         until("the link is gone", || !super::has_carrier());
         scene.link(true);
         // Taking the link down flushed the client's neighbour cache.
         forget();
-        heard(Mac([2, 0, 0, 0, 0, 0x12]));
+        received(Mac([2, 0, 0, 0, 0, 0x12]));
     });
 }
 
 #[test]
-fn an_interface_without_its_link_is_said_and_holds_its_addresses_until_it_is_back() {
+fn a_link_failure_is_reported_and_the_addresses_stay_held() {
     scene(|scene| {
         let mut b = Bench::leased();
         let places = both_up(&mut b);
@@ -112,7 +112,7 @@ fn start_without_link(scene: &Scene, is_up: bool) {
 }
 
 #[test]
-fn addresses_start_on_an_interface_without_its_link_and_answer_once_that_is_back() {
+fn addresses_start_without_carrier_and_answer_once_it_returns() {
     scene(|scene| {
         start_without_link(scene, true);
     });
@@ -126,7 +126,7 @@ fn addresses_start_on_an_interface_that_is_down_and_answer_once_it_is_up() {
 }
 
 #[test]
-fn an_interface_that_is_made_again_has_its_addresses_again() {
+fn addresses_are_restored_on_a_recreated_interface() {
     scene(|scene| {
         let mut b = Bench::leased();
         let places = both_up(&mut b);

@@ -3,14 +3,14 @@
 //! This file tests frozen, stopped and killed keepers. `coexistence` covers other addresses and routes, `interfaces`
 //! link changes, and `unguarded` an address that cannot be guarded.
 
-mod company;
+mod coexistence;
 mod interfaces;
 mod unguarded;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::ask::{self, Ask, Asked, Asker};
+use crate::ask::{self, Probe, ProbeLog, Prober};
 use crate::bench::{self, Bench, Keeper};
 use crate::processes::{await_end, children, eventually, freeze, open, thaw};
 use crate::scene::{DEVICE, Scene, scene};
@@ -29,15 +29,15 @@ fn ip() -> IpResource {
     IpResource { address: vip(), prefix: 24, device: DEVICE.to_owned() }
 }
 
-fn askers(scene: &Scene) -> Vec<Asker> {
-    type Way = (&'static str, fn() -> Ask);
+fn probers(scene: &Scene) -> Vec<Prober> {
+    type Way = (&'static str, fn() -> Probe);
     let ways: [Way; 4] = [
         ("udp", || ask::by_udp(vip())),
         ("established tcp", || ask::by_established_tcp(vip())),
         ("new tcp", || ask::by_new_tcp(vip())),
         ("arp", || ask::by_neighbour(vip())),
     ];
-    ways.into_iter().map(|(way, ask)| scene.on_client(move || Asker::start(way, ask()))).collect()
+    ways.into_iter().map(|(way, ask)| scene.on_client(move || Prober::start(way, ask()))).collect()
 }
 
 fn is_here() -> bool {
@@ -72,7 +72,7 @@ fn stop(b: &mut Bench, place: &Place) {
 }
 
 fn await_lapse(b: &mut Bench, place: &Place) -> String {
-    b.agent.hear(|frame| match frame {
+    b.agent.wait_for(|frame| match frame {
         FromKeeper::Lapsed { place: of, why } if of == place => Some(why.clone()),
         _ => None,
     })
@@ -80,7 +80,7 @@ fn await_lapse(b: &mut Bench, place: &Place) -> String {
 
 const END: HolderTime = HolderTime(u64::MAX);
 
-fn assert_silent_from(asked: &[Asked], from: HolderTime) {
+fn assert_silent_from(asked: &[ProbeLog], from: HolderTime) {
     for asked in asked {
         let margin = asked.last_answered().map(|last| from.since(last));
         println!("{:>16}: last answer asked for {margin:?} before the promise's end", asked.way);
@@ -90,7 +90,7 @@ fn assert_silent_from(asked: &[Asked], from: HolderTime) {
 }
 
 #[test]
-fn with_every_process_of_ours_frozen_address_and_program_end_before_any_promise_does() {
+fn a_frozen_owners_address_and_program_stop_before_the_promise_expires() {
     scene(|scene| {
         let mut b = Bench::leased();
         let (address, program) = (b.place("ip", 100), b.place("program", 100));
@@ -98,7 +98,7 @@ fn with_every_process_of_ours_frozen_address_and_program_end_before_any_promise_
         let Some(pid) = b.start(&program, "sleep 1000", "frozen owner") else { return };
         ask::serve(vip());
         let began = ask::now();
-        let askers = askers(scene);
+        let probers = probers(scene);
         // Let the probes succeed for a while.
         eventually("half a second", || (ask::now().since(began) > Duration::from_millis(500)).then_some(()));
 
@@ -121,7 +121,7 @@ fn with_every_process_of_ours_frozen_address_and_program_end_before_any_promise_
         b.agent.over_session(session);
         assert!(!is_here(), "the address is taken away before the session is called over (rule 5)");
 
-        let asked: Vec<_> = askers.into_iter().map(Asker::finish).collect();
+        let asked: Vec<_> = probers.into_iter().map(Prober::finish).collect();
         for asked in &asked {
             assert!(asked.answered(began, frozen) > 0, "{} never answered", asked.way);
         }
@@ -130,7 +130,7 @@ fn with_every_process_of_ours_frozen_address_and_program_end_before_any_promise_
 }
 
 #[test]
-fn an_address_stays_while_agents_change_and_goes_with_an_orderly_end() {
+fn an_address_survives_an_agent_restart_and_is_removed_on_shutdown() {
     scene(|scene| {
         let mut b = Bench::leased();
         let place = b.place("ip", 100);
@@ -138,14 +138,14 @@ fn an_address_stays_while_agents_change_and_goes_with_an_orderly_end() {
         assert!(is_here(), "what comes next may bind to it");
         ask::serve(vip());
         assert_eq!(b.agent.ask(Op::StartIp { place: place.clone(), ip: ip() }), OperationOutcome::Ok);
-        let asker = scene.on_client(|| Asker::start("udp", ask::by_udp_patiently(vip())));
+        let prober = scene.on_client(|| Prober::start("udp", ask::by_udp_patiently(vip())));
         let began = ask::now();
         b.agent = bench::Agent::attach(&mut b.keeper);
         assert_eq!(b.agent.welcome.running.len(), 1);
         assert_eq!(b.agent.ask(Op::StartIp { place, ip: ip() }), OperationOutcome::Ok, "it is found");
         eventually("two ttl", || (ask::now().since(began) > 2 * bench::TTL.duration()).then_some(()));
         let ended = ask::now();
-        let asked = asker.finish();
+        let asked = prober.finish();
         let lost = asked.sent(began, ended) - asked.answered(began, ended);
         assert_eq!(lost, 0, "of {} questions", asked.sent(began, ended));
         b.agent.hang_up();
@@ -156,7 +156,7 @@ fn an_address_stays_while_agents_change_and_goes_with_an_orderly_end() {
 }
 
 #[test]
-fn the_next_keeper_takes_away_what_a_killed_one_left() {
+fn the_next_keeper_removes_a_killed_keepers_address() {
     scene(|_scene| {
         let mut b = Bench::leased();
         let place = b.place("ip", 100);

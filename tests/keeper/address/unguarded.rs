@@ -10,7 +10,7 @@ use crate::bench::Bench;
 use crate::scene::scene;
 
 #[test]
-fn an_address_that_can_be_neither_guarded_nor_shut_is_deleted_at_once() {
+fn an_address_that_cannot_be_guarded_is_deleted_immediately() {
     scene(|_| {
         let mut b = Bench::leased();
         let places = [("one", "10.0.0.100"), ("two", "fd00::100")]

@@ -8,10 +8,12 @@ use pkgctl::engine::profile::lease_length;
 use pkgctl::host::netlink::nft::{Nft, Path, element};
 use pkgctl::package::Millis;
 
-use super::firewall::{block_list, programs, run, run_at_boot};
 use super::keeper::Keeper;
-use super::{END, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, pass, pass_for, serving_keeper, tables};
-use crate::ask::{self, Asker, now};
+use super::nft_command::{block_list, programs, run, run_at_boot};
+use super::{
+    END, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, serving_keeper, sleep_ms, sleep_until, tables,
+};
+use crate::ask::{self, Prober, now};
 use crate::scene::{DEVICE, Scene, scene, until};
 
 /// More packages than fitted in one netlink message in 0.1.0.
@@ -50,7 +52,7 @@ fn answering(scene: &Scene, count: u32) -> usize {
 }
 
 #[test]
-fn the_guard_of_many_packages_is_put_back_after_a_flush() {
+fn the_guard_of_many_packages_is_restored_after_a_flush() {
     scene(|scene| {
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = keeper_of_many(run_dir.path(), MANY);
@@ -63,14 +65,14 @@ fn the_guard_of_many_packages_is_put_back_after_a_flush() {
         assert_eq!(keeper.count("lapsed"), 0);
 
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(100));
+        sleep_until(t + Duration::from_millis(100));
         assert!(node_has("10.0.0.10"), "the addresses themselves are still there");
         assert_eq!(answering(scene, MANY), 0, "and let nobody in after the lease");
     });
 }
 
 #[test]
-fn as_many_addresses_as_a_cluster_may_have_are_guarded_and_looked_at() {
+fn the_maximum_number_of_addresses_can_be_guarded_and_verified() {
     scene(|_| {
         let most = 1000 * u32::try_from(pkgctl::package::parse::RESOURCES_MAX).expect("a count");
         let all = (0..most).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x0b00_0000 + n)));
@@ -88,7 +90,7 @@ fn as_many_addresses_as_a_cluster_may_have_are_guarded_and_looked_at() {
 }
 
 #[test]
-fn what_nft_prints_while_addresses_are_up_loads_again_even_before_there_are_interfaces() {
+fn a_saved_ruleset_loads_before_interfaces_exist() {
     scene(|_| {
         let Some(programs) = programs() else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
@@ -110,7 +112,7 @@ fn what_nft_prints_while_addresses_are_up_loads_again_even_before_there_are_inte
 }
 
 #[test]
-fn an_ordinary_reload_of_the_firewall_leaves_connections_and_the_guard() {
+fn a_firewall_reload_preserves_connections_and_the_guard() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
@@ -136,15 +138,15 @@ fn an_ordinary_reload_of_the_firewall_leaves_connections_and_the_guard() {
             goes_on();
         }
         assert_eq!(keeper.count("lapsed"), 0);
-        let askers = super::ask_in_every_way(scene);
+        let probers = super::start_all_probers(scene);
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(300));
-        assert_silence(&askers.into_iter().map(Asker::finish).collect::<Vec<_>>(), t);
+        sleep_until(t + Duration::from_millis(300));
+        assert_silence(&probers.into_iter().map(Prober::finish).collect::<Vec<_>>(), t);
     });
 }
 
 #[test]
-fn a_copy_of_the_guard_that_is_loaded_where_nothing_is_guarded_goes_away() {
+fn a_stale_copy_of_the_guard_is_removed() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
@@ -195,7 +197,7 @@ table arp pkgctl { chain input { type filter hook input priority -500; }; }
 ";
 
 #[test]
-fn what_an_earlier_version_guarded_is_cleaned_up_after() {
+fn the_ruleset_of_an_earlier_version_is_removed() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         run(&nft, &["-f", "-"], OLD_GUARD).expect("it loads");
@@ -220,7 +222,7 @@ table ip translation {
 ";
 
 #[test]
-fn what_an_address_only_passes_on_ends_with_the_lease_too() {
+fn forwarded_traffic_stops_when_the_lease_expires() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("this host forwards");
@@ -229,23 +231,23 @@ fn what_an_address_only_passes_on_ends_with_the_lease_too() {
         let mut keeper = Keeper::start(run_dir.path());
         keeper.order(&format!("lease {TTL_MS}"));
         keeper.up("testpkg1", VIP4);
-        let asker = scene.on_client(|| {
+        let prober = scene.on_client(|| {
             ask::serve(ip("10.0.0.9"));
-            Asker::start("passed on", ask::by_udp(ip(VIP4)))
+            Prober::start("passed on", ask::by_udp(ip(VIP4)))
         });
         let began = now();
-        pass_for(500);
+        sleep_ms(500);
         let frozen = keeper.freeze();
         let t = frozen + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(300));
-        let asked = [asker.finish()];
+        sleep_until(t + Duration::from_millis(300));
+        let asked = [prober.finish()];
         super::assert_answers(&asked, began, frozen);
         assert_silence(&asked, t);
     });
 }
 
 #[test]
-fn a_large_set_of_somebody_else_shuts_nothing_and_nobody_is_blamed() {
+fn loading_a_large_unrelated_set_causes_no_outage_or_warning() {
     if !nix::unistd::geteuid().is_root() {
         return test_support::skip!("only root can enlarge nft's socket buffer for so many elements");
     }
@@ -254,26 +256,26 @@ fn a_large_set_of_somebody_else_shuts_nothing_and_nobody_is_blamed() {
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run_dir.path());
         let rules = block_list(50_000);
-        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp_patiently(ip(VIP4))));
         for _ in 0..3 {
             run(&nft, &["-f", "-"], &rules).expect("it loads");
             run(&nft, &["delete", "table", "inet", "blocklist"], "").expect("it goes");
         }
         // The worker handles pending events before the next order.
         keeper.up("testpkg2", "10.0.0.101");
-        let asked = asker.finish();
+        let asked = prober.finish();
         if keeper.count("is now unblocked") > 0 {
             test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
             return;
         }
         assert_eq!(keeper.seen("note"), [""; 0]);
         assert_eq!(keeper.count("lapsed"), 0);
-        assert_eq!(asked.answered(super::HolderTime(0), END), asked.questions.len(), "nothing was shut");
+        assert_eq!(asked.answered(super::HolderTime(0), END), asked.probes.len(), "nothing was shut");
     });
 }
 
 #[test]
-fn what_is_not_heard_of_interfaces_takes_nothing_down() {
+fn missed_netlink_events_do_not_remove_addresses() {
     scene(|scene| {
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run_dir.path());
@@ -292,7 +294,7 @@ fn what_is_not_heard_of_interfaces_takes_nothing_down() {
 }
 
 #[test]
-fn a_rule_of_the_guard_that_somebody_deletes_is_put_back() {
+fn modified_guard_rules_are_restored() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
@@ -315,7 +317,7 @@ fn a_rule_of_the_guard_that_somebody_deletes_is_put_back() {
 }
 
 #[test]
-fn where_the_kernel_cannot_filter_arp_the_addresss_own_interface_is_silent_all_the_same() {
+fn without_the_arp_family_the_addresses_own_interface_is_still_blocked() {
     scene(|scene| {
         let mut nft = Nft::open().expect("nftables");
         nft.do_without_arp();
@@ -328,7 +330,7 @@ fn where_the_kernel_cannot_filter_arp_the_addresss_own_interface_is_silent_all_t
         nft.commit(&element::permit(Duration::from_mins(1))).expect("a permit");
         nft.commit(&element::grant(Duration::from_secs(2))).expect("granted");
         until("it is open", asks);
-        pass_for(2100);
+        sleep_ms(2100);
         assert!(!asks(), "and shut again");
     });
 }

@@ -3,9 +3,9 @@
 //! No test depends on tight timing. They assert that no probe *sent* after the lease's expiry is answered, and that
 //! active addresses do answer.
 
-mod firewall;
 mod firewalls;
 mod keeper;
+mod nft_command;
 mod two_interfaces;
 
 use std::io::Read;
@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::ask::{self, Ask, Asked, Asker, now};
+use crate::ask::{self, Probe, ProbeLog, Prober, now};
 use crate::scene::{DEVICE, Scene, add_address, rename, scene, set_up, until};
 use keeper::Keeper;
 use netlink_packet_netfilter::NetfilterProtoFamily;
@@ -46,8 +46,8 @@ fn serving_keeper(run: &std::path::Path) -> Keeper {
 }
 
 /// Starts every kind of probe, from the client and from the node itself.
-fn ask_in_every_way(scene: &Scene) -> Vec<Asker> {
-    type Way = (&'static str, fn() -> Ask);
+fn start_all_probers(scene: &Scene) -> Vec<Prober> {
+    type Way = (&'static str, fn() -> Probe);
     let ways: [Way; 8] = [
         ("udp4", || ask::by_udp(ip(VIP4))),
         ("udp6", || ask::by_udp(ip(VIP6))),
@@ -58,24 +58,24 @@ fn ask_in_every_way(scene: &Scene) -> Vec<Asker> {
         ("nd", || ask::by_neighbour(ip(VIP6))),
         ("new tcp6", || ask::by_new_tcp(ip(VIP6))),
     ];
-    let mut askers: Vec<_> =
-        ways.into_iter().map(|(way, ask)| scene.on_client(move || Asker::start(way, ask()))).collect();
-    let local: [(&'static str, Ask); 3] = [
+    let mut probers: Vec<_> =
+        ways.into_iter().map(|(way, ask)| scene.on_client(move || Prober::start(way, ask()))).collect();
+    let local: [(&'static str, Probe); 3] = [
         ("local udp4", ask::by_udp(ip(VIP4))),
         ("local udp6", ask::by_udp(ip(VIP6))),
         ("local established tcp4", ask::by_established_tcp(ip(VIP4))),
     ];
-    askers.extend(local.map(|(way, ask)| Asker::start(way, ask)));
-    askers
+    probers.extend(local.map(|(way, ask)| Prober::start(way, ask)));
+    probers
 }
 
-fn pass(until: HolderTime) {
+fn sleep_until(until: HolderTime) {
     let (_never, timer) = mpsc::channel::<()>();
     let _ = timer.recv_timeout(until.since(now()));
 }
 
-fn pass_for(ms: u64) {
-    pass(now() + Duration::from_millis(ms));
+fn sleep_ms(ms: u64) {
+    sleep_until(now() + Duration::from_millis(ms));
 }
 
 fn node_addresses() -> Vec<Address> {
@@ -101,13 +101,13 @@ fn mac_of(device: &str) -> Mac {
 
 const END: HolderTime = HolderTime(u64::MAX);
 
-fn assert_answers(asked: &[Asked], from: HolderTime, to: HolderTime) {
+fn assert_answers(asked: &[ProbeLog], from: HolderTime, to: HolderTime) {
     for asked in asked {
         assert!(asked.answered(from, to) > 0, "{} of {} {} answered", 0, asked.sent(from, to), asked.way);
     }
 }
 
-fn assert_silence(asked: &[Asked], from: HolderTime) {
+fn assert_silence(asked: &[ProbeLog], from: HolderTime) {
     for asked in asked {
         assert!(asked.sent(from, END) > 0, "{}: nothing was asked, so silence proves nothing", asked.way);
         let late = asked.last_answered().map(|last| last.since(from));
@@ -128,21 +128,21 @@ fn everything_stops_at_the_deadline_when_the_renewer_is_stopped() {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
         let began = now();
-        let askers = ask_in_every_way(scene);
-        pass_for(500);
+        let probers = start_all_probers(scene);
+        sleep_ms(500);
         let frozen = keeper.freeze();
         // An upper bound on the expiry of its lease and elements.
         let t = frozen + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(400));
+        sleep_until(t + Duration::from_millis(400));
         let thawed = now();
         keeper.thaw();
         keeper.expect("lapsed testpkg1/10.0.0.100");
         keeper.expect("lapsed testpkg1/fd00::100");
-        pass_for(200);
-        let asked: Vec<_> = askers.into_iter().map(Asker::finish).collect();
+        sleep_ms(200);
+        let asked: Vec<_> = probers.into_iter().map(Prober::finish).collect();
         for a in &asked {
             let before_end = a.last_answered().map(|last| t.since(last));
-            println!("{:>24}: {} asked, last answer {before_end:?} before T", a.way, a.questions.len());
+            println!("{:>24}: {} asked, last answer {before_end:?} before T", a.way, a.probes.len());
         }
         assert_answers(&asked, began, frozen);
         assert_silence(&asked, t);
@@ -162,12 +162,12 @@ fn without_acks_an_address_answers_nearly_to_the_end_and_never_past_it() {
         keeper.up("testpkg1", VIP4);
         let after = now();
         ask::serve(ip(VIP4));
-        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp(ip(VIP4))));
+        let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp(ip(VIP4))));
         let lapsed = keeper.expect("lapsed testpkg1/10.0.0.100");
         // T is 1400 ms after some instant between the two readings.
         let (earliest, latest) = [before, after].map(|at| at + Duration::from_millis(1400)).into();
-        pass(latest + Duration::from_millis(200));
-        let asked = asker.finish();
+        sleep_until(latest + Duration::from_millis(200));
+        let asked = prober.finish();
         println!("last answer {:?} before T", latest.since(asked.last_answered().expect("answers")));
         assert!(lapsed.contains("no majority of voters"), "{lapsed}");
         assert_silence(&[asked], latest);
@@ -177,7 +177,7 @@ fn without_acks_an_address_answers_nearly_to_the_end_and_never_past_it() {
 }
 
 #[test]
-fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_lease_goes_on() {
+fn a_thawed_renewer_with_a_valid_lease_replaces_its_expired_element() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
@@ -185,12 +185,12 @@ fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_le
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         let connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
-        let asker = scene.on_client(|| Asker::start("udp4", ask::by_udp(ip(VIP4))));
-        pass_for(100);
+        let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp(ip(VIP4))));
+        sleep_ms(100);
         let frozen = keeper.freeze();
         // One slice after its last renewal the element has run out, kernel lateness included.
         let over = frozen + Duration::from_millis(TTL_MS * 4 / 10 + 25);
-        pass(over + Duration::from_millis(50));
+        sleep_until(over + Duration::from_millis(50));
         let before = now();
         keeper.thaw();
         let note = keeper.expect("is now unblocked, and its connections were preserved");
@@ -198,7 +198,7 @@ fn a_thawed_renewer_revives_no_element_and_opens_again_by_a_new_one_while_its_le
         assert!(note.contains("did not run") || note.contains("renewal"), "{note}");
         until("it answers again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
         assert!((1..1000).any(connection), "the connection from before goes on");
-        let asked = [asker.finish()];
+        let asked = [prober.finish()];
         assert_eq!(asked[0].answered(over, before), 0, "of {}", asked[0].sent(over, before));
         assert!(asked[0].sent(over, before) > 0);
         assert_eq!(keeper.count("lapsed"), 0);
@@ -214,7 +214,7 @@ fn a_renewal_of_an_element_that_has_run_out_is_refused() {
 
         assert!(nft.commit(&element::grant(length)).expect_err("no permit yet").is_absent());
         nft.commit(&element::permit(Duration::from_millis(20))).expect("a permit");
-        pass_for(60);
+        sleep_ms(60);
         assert!(nft.commit(&element::grant(length)).expect_err("the permit ran out").is_absent());
         nft.commit(&element::clear_permit()).expect("cleared");
         nft.commit(&element::permit(Duration::from_secs(5))).expect("a permit");
@@ -222,7 +222,7 @@ fn a_renewal_of_an_element_that_has_run_out_is_refused() {
         assert!(nft.commit(&element::grant(length)).is_err(), "a permit serves once");
 
         nft.commit(&element::renew(length)).expect("renewed in time");
-        pass_for(200);
+        sleep_ms(200);
         assert!(nft.commit(&element::renew(length)).expect_err("it ran out").is_absent());
         assert!(nft.commit(&element::renew(length)).expect_err("and stays out").is_absent());
     });
@@ -242,23 +242,23 @@ fn guarding(addresses: impl IntoIterator<Item = IpAddr>, path: Path) -> Shape {
 }
 
 #[test]
-fn nothing_announces_an_address_after_the_lease_and_anybody_may_ask_for_it() {
+fn announcements_stop_at_the_deadline_but_probes_are_allowed() {
     scene(|scene| {
         let gone = Mac([2, 0, 0, 0, 0, 0x66]);
         let index = index_here();
         let shut = guarding([ip(VIP4), ip(VIP6)], Path::Shut);
         Nft::open().expect("nftables").commit(&shut.build()).expect("the guard");
-        let mut voice = TimedSocket::open().expect("a voice");
+        let mut socket = TimedSocket::open().expect("a voice");
         for address in [VIP4, VIP6] {
             let tap = Tap::open(index, ip(address), Hears::BeforeTheGuard).expect("a tap");
             scene.on_client(move || crate::scene::set_neighbour(ip(address), gone));
             tap.probe().expect("a probe claims nothing");
             // A thawed keeper that announces what it no longer holds (rule 23).
-            let late = tap.announce(&mut voice, BootTime(now().0)).expect_err("it is too late");
+            let late = tap.announce(&mut socket, BootTime(now().0)).expect_err("it is too late");
             assert_eq!(late.kind(), std::io::ErrorKind::TimedOut);
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(gone));
             // An announcement before the deadline does arrive, which validates the check above.
-            tap.announce(&mut voice, BootTime(u64::MAX)).expect("it is sent");
+            tap.announce(&mut socket, BootTime(u64::MAX)).expect("it is sent");
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()));
         }
     });
@@ -272,22 +272,22 @@ fn nothing_is_lost_while_renewing() {
         keeper.order("lease 400");
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
-        let asked = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        let asked = scene.on_client(|| Prober::start("udp4", ask::by_udp_patiently(ip(VIP4))));
         // About fifty renewals.
-        pass_for(1500);
+        sleep_ms(1500);
         let asked = asked.finish();
         if keeper.count("is now unblocked") > 0 {
             test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
             return;
         }
-        let lost = asked.questions.len() - asked.answered(HolderTime(0), END);
-        println!("{} datagrams, {lost} lost", asked.questions.len());
+        let lost = asked.probes.len() - asked.answered(HolderTime(0), END);
+        println!("{} datagrams, {lost} lost", asked.probes.len());
         assert_eq!(lost, 0);
     });
 }
 
 #[test]
-fn nothing_is_lost_while_another_program_goes_on_with_the_guard() {
+fn no_packet_is_lost_when_the_guard_is_adopted() {
     scene(|scene| {
         const TTL_MS: u64 = 10_000;
         let run = tempfile::tempdir().expect("a run directory");
@@ -297,18 +297,18 @@ fn nothing_is_lost_while_another_program_goes_on_with_the_guard() {
         ask::serve(ip(VIP4));
         let mut next = Keeper::start(run.path());
         next.order(&format!("lease {TTL_MS}"));
-        let asked = scene.on_client(|| Asker::start("udp4", ask::by_udp_patiently(ip(VIP4))));
+        let asked = scene.on_client(|| Prober::start("udp4", ask::by_udp_patiently(ip(VIP4))));
         keeper.kill();
         next.order(&format!("adopt testpkg1 {VIP4}"));
         next.up("testpkg2", "10.0.0.101");
         // Outlast the first keeper's element.
-        pass_for(TTL_MS / 2);
+        sleep_ms(TTL_MS / 2);
         let asked = asked.finish();
-        assert_eq!(asked.questions.len() - asked.answered(HolderTime(0), END), 0, "lost");
+        assert_eq!(asked.probes.len() - asked.answered(HolderTime(0), END), 0, "lost");
         assert_eq!(next.count("lapsed") + next.count("note"), 0, "{:?}", next.seen(""));
 
         let ours = next.freeze() + lease_length(Millis(TTL_MS));
-        pass(ours + Duration::from_millis(100));
+        sleep_until(ours + Duration::from_millis(100));
         assert!(!scene.on_client(|| ask::by_udp(ip(VIP4))(1)), "guarded as before");
     });
 }
@@ -335,7 +335,7 @@ fn an_address_in_use_elsewhere_fails_the_start_and_names_the_holder() {
 }
 
 #[test]
-fn a_flushed_ruleset_is_put_back_and_guards_again() {
+fn a_flushed_ruleset_is_restored_and_guards_again() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
@@ -349,10 +349,10 @@ fn a_flushed_ruleset_is_put_back_and_guards_again() {
             assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)), "and open");
         }
         assert_eq!(keeper.count("lapsed"), 0);
-        let askers = ask_in_every_way(scene);
+        let probers = start_all_probers(scene);
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(300));
-        let asked: Vec<_> = askers.into_iter().map(Asker::finish).collect();
+        sleep_until(t + Duration::from_millis(300));
+        let asked: Vec<_> = probers.into_iter().map(Prober::finish).collect();
         assert_silence(&asked, t);
     });
 }
@@ -396,7 +396,7 @@ fn a_planned_stop_resets_connections_and_leaves_nothing() {
 }
 
 #[test]
-fn one_address_of_a_package_can_stop_while_another_goes_on() {
+fn stopping_one_address_does_not_affect_the_others() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
@@ -445,7 +445,7 @@ fn a_take_over_updates_the_neighbours_caches() {
 }
 
 #[test]
-fn nothing_is_left_after_a_killed_keeper_is_cleaned_up_after() {
+fn cleanup_removes_everything_that_a_killed_keeper_left() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         for lose_record in [false, true] {
@@ -472,7 +472,7 @@ fn nothing_is_left_after_a_killed_keeper_is_cleaned_up_after() {
 }
 
 #[test]
-fn a_second_keeper_of_the_machine_leaves_the_firsts_addresses_alone_until_that_is_gone() {
+fn a_second_keeper_leaves_a_running_keepers_addresses_alone() {
     scene(|_| {
         let runs = [(); 2].map(|()| tempfile::tempdir().expect("a run directory"));
         let mut first = Keeper::start(runs[0].path());
@@ -495,7 +495,7 @@ fn a_second_keeper_of_the_machine_leaves_the_firsts_addresses_alone_until_that_i
 }
 
 #[test]
-fn a_lost_lease_shuts_every_address_at_once() {
+fn a_lost_lease_blocks_every_address_immediately() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
@@ -529,15 +529,15 @@ fn a_renamed_interface_stays_guarded() {
         until("it goes on answering", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
         assert_eq!(keeper.count("lapsed"), 0);
         let ways = || [("udp4", ask::by_udp(ip(VIP4))), ("arp", ask::by_neighbour(ip(VIP4)))];
-        let askers = scene.on_client(move || ways().map(|(way, ask)| Asker::start(way, ask)));
+        let probers = scene.on_client(move || ways().map(|(way, ask)| Prober::start(way, ask)));
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(300));
-        assert_silence(&askers.map(Asker::finish), t);
+        sleep_until(t + Duration::from_millis(300));
+        assert_silence(&probers.map(Prober::finish), t);
     });
 }
 
 #[test]
-fn an_address_that_someone_keeps_deleting_is_given_up_in_the_end() {
+fn a_repeatedly_deleted_address_is_eventually_abandoned() {
     scene(|_| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = serving_keeper(run.path());
@@ -553,7 +553,7 @@ fn an_address_that_someone_keeps_deleting_is_given_up_in_the_end() {
 }
 
 #[test]
-fn what_cannot_start_says_what_to_do() {
+fn a_failed_start_explains_the_cause() {
     scene(|_| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());

@@ -14,8 +14,8 @@ use pkgctl::host::tap::{Hears, Mac, Tap};
 use pkgctl::package::Millis;
 
 use super::keeper::Keeper;
-use super::{END, TTL_MS, VIP4, assert_answers, assert_silence, ip, mac_of, node_has, pass, pass_for, tables};
-use crate::ask::{self, Asker, now};
+use super::{END, TTL_MS, VIP4, assert_answers, assert_silence, ip, mac_of, node_has, sleep_ms, sleep_until, tables};
+use crate::ask::{self, Prober, now};
 use crate::scene::{
     BRIDGE, CLIENT, DEVICE, SECOND, Scene, add_address, add_address_to, delete_address, neighbour, scene, until,
 };
@@ -51,21 +51,21 @@ fn only_the_interface_that_has_an_address_answers_arp_for_it_and_none_after_the_
         let mut keeper = leased_keeper(run.path());
         let before_start = now();
         let ways: [(&'static str, &'static str); 2] = [("own interface", DEVICE), ("other interface", SECOND)];
-        let askers = ways
-            .map(|(way, device)| scene.on_client(move || Asker::start(way, ask::by_neighbour_on(device, ip(VIP4)))));
+        let probers = ways
+            .map(|(way, device)| scene.on_client(move || Prober::start(way, ask::by_neighbour_on(device, ip(VIP4)))));
         keeper.up("testpkg1", VIP4);
         let began = now();
-        pass_for(500);
+        sleep_ms(500);
         let frozen = keeper.freeze();
         let t = frozen + lease_length(Millis(TTL_MS));
-        pass(t + Duration::from_millis(400));
+        sleep_until(t + Duration::from_millis(400));
         assert!(node_has(VIP4), "the address itself is still there");
         assert!(answers_on(scene, SECOND, PLAIN), "what is not guarded is left alone");
         keeper.thaw();
         keeper.expect("lapsed testpkg1/10.0.0.100");
         assert_eq!(tables(), []);
 
-        let [own, other] = askers.map(Asker::finish);
+        let [own, other] = probers.map(Prober::finish);
         assert_eq!(other.answered(before_start, END), 0, "of {}", other.sent(before_start, END));
         assert!(other.sent(began, frozen) > 0);
         let asked = [own];
@@ -78,7 +78,7 @@ fn only_the_interface_that_has_an_address_answers_arp_for_it_and_none_after_the_
 const FAR: [&str; 2] = ["10.0.1.9", "10.0.1.1"];
 
 #[test]
-fn replies_that_leave_by_another_interface_find_their_way() {
+fn replies_can_leave_through_another_interface() {
     scene(|scene| {
         scene.second_interface();
         add_address_to(SECOND, ip(FAR[1]), 24);
@@ -128,7 +128,7 @@ impl Claimer {
 }
 
 #[test]
-fn what_another_interface_of_the_same_host_says_is_no_conflict() {
+fn claims_from_the_hosts_other_interface_are_not_conflicts() {
     scene(|scene| {
         scene.second_interface();
         let foreign = Mac([2, 0, 0, 0, 0, 0x66]);
@@ -177,7 +177,7 @@ fn one_packet_socket_detects_conflicts_for_any_number_of_addresses() {
 }
 
 #[test]
-fn a_host_starts_an_address_though_its_other_interface_hears_the_probe() {
+fn an_address_starts_although_another_local_interface_receives_the_probe() {
     scene(|scene| {
         scene.second_interface();
         add_address(ip(PLAIN), 24);

@@ -84,7 +84,7 @@ fn with_keeper_leash_and_init_frozen_everything_is_dead_by_the_last_deadline() {
 }
 
 #[test]
-fn a_dead_keeper_takes_everything_with_it_even_what_is_frozen() {
+fn killing_the_keeper_kills_even_frozen_leashes() {
     // The deadline is too far ahead to be the cause.
     let Some(keeper) = StandIn::start(Duration::from_millis(FAR_MS)) else { return };
     freeze(&[keeper.leash, keeper.init]);
@@ -94,7 +94,7 @@ fn a_dead_keeper_takes_everything_with_it_even_what_is_frozen() {
 }
 
 #[test]
-fn a_deadline_that_is_moved_in_time_does_not_end_it() {
+fn a_leash_survives_a_deadline_that_is_moved_in_time() {
     let first = after(3000);
     let Some(mut bench) = Bench::new(first) else { return };
     let pid = bench.shell("exec sleep 1000");
@@ -160,7 +160,7 @@ fn a_restart_shares_no_namespace_with_leftovers() {
 }
 
 #[test]
-fn exit_codes_and_signals_are_told() {
+fn exit_codes_and_signals_are_reported() {
     let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
     for (script, exit) in [
         ("exit 7", Exit::Code(7)),
@@ -186,7 +186,7 @@ fn a_signal_reaches_the_main_process() {
 }
 
 #[test]
-fn what_cannot_be_executed_is_told_with_its_step() {
+fn an_exec_failure_is_reported_with_its_step() {
     let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
     let mut elsewhere = bench.spec(&["/bin/true"]);
     elsewhere.working_directory = "/no/such/directory".into();
@@ -289,7 +289,7 @@ fn a_program_runs_as_the_user_it_is_given() {
 }
 
 #[test]
-fn programs_run_in_a_pid_namespace_whose_first_number_is_random() {
+fn the_first_pid_in_a_namespace_is_random() {
     let Some(mut first) = Bench::new(after(FAR_MS)) else { return };
     let numbers: Vec<u32> = (0..3)
         .filter_map(|_| {
@@ -305,7 +305,7 @@ fn programs_run_in_a_pid_namespace_whose_first_number_is_random() {
 }
 
 #[test]
-fn programs_run_on_kernels_that_cannot_close_a_range_and_inherit_nothing_there_either() {
+fn no_descriptors_leak_on_kernels_without_close_range() {
     for kernel in [Kernel::WithoutTheCall, Kernel::WithoutTheFlag] {
         old_kernel::on(kernel, || {
             let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
@@ -317,7 +317,7 @@ fn programs_run_on_kernels_that_cannot_close_a_range_and_inherit_nothing_there_e
 }
 
 #[test]
-fn leash_and_init_say_in_every_list_of_processes_what_they_are_and_whose() {
+fn process_titles_show_the_role_and_resource() {
     let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
     let init = parent(bench.shell("exec sleep 1000"));
     let shown = |pid: i32| {
@@ -331,7 +331,7 @@ fn leash_and_init_say_in_every_list_of_processes_what_they_are_and_whose() {
 }
 
 #[test]
-fn who_ends_and_leaves_others_behind_is_told_from_who_does_not() {
+fn an_exit_reports_whether_processes_remain() {
     let Some(mut bench) = Bench::new(after(FAR_MS)) else { return };
     for (script, left) in [("sleep 0 & wait", false), ("sleep 1000 &", true)] {
         let spec = bench.spec(&["/bin/sh", "-c", script]);

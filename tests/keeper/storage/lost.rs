@@ -71,7 +71,7 @@ impl Loss {
         let harmed = boot_now();
         await_end(&program, "the program");
         println!("ended {:?} after that", boot_now().since(harmed));
-        let why = b.agent.hear(|frame| match frame {
+        let why = b.agent.wait_for(|frame| match frame {
             FromKeeper::Lapsed { place: lost, why } => (*lost == place).then(|| why.clone()),
             _ => None,
         });
@@ -105,7 +105,7 @@ fn uncover(point: &Path) {
 }
 
 #[test]
-fn a_filesystem_that_somebody_unmounts_ends_its_program_and_is_mounted_again() {
+fn an_external_unmount_kills_the_program_and_allows_a_remount() {
     scene(|_| {
         let harm = |disk: &Disk| {
             eventually("a moment in which no file is open", || mounts::unmount(disk.mount_point().to_str()?).ok());
@@ -116,7 +116,7 @@ fn a_filesystem_that_somebody_unmounts_ends_its_program_and_is_mounted_again() {
 }
 
 #[test]
-fn a_filesystem_that_somebody_unmounts_lazily_ends_who_has_it_open_and_is_mounted_again() {
+fn a_lazy_unmount_kills_the_program_and_allows_a_remount() {
     scene(|_| {
         let harm = |disk: &Disk| umount2(&disk.mount_point(), MntFlags::MNT_DETACH).unwrap();
         let script = "exec 3>>beats; while :; do echo beat >&3; sleep 0.01; done";
@@ -127,7 +127,7 @@ fn a_filesystem_that_somebody_unmounts_lazily_ends_who_has_it_open_and_is_mounte
 }
 
 #[test]
-fn a_filesystem_that_another_one_hides_ends_its_program_and_names_what_is_in_the_way() {
+fn a_covering_mount_kills_the_program_and_is_reported() {
     scene(|_| {
         let loss = Loss {
             harm: |disk| hide(&disk.mount_point()),
@@ -140,7 +140,7 @@ fn a_filesystem_that_another_one_hides_ends_its_program_and_names_what_is_in_the
 }
 
 #[test]
-fn a_filesystem_below_a_directory_that_another_one_hides_ends_its_program_too() {
+fn a_mount_over_a_parent_directory_kills_the_program() {
     scene(|_| {
         let loss = Loss {
             harm: |disk| hide(&disk.path("srv")),
@@ -153,7 +153,7 @@ fn a_filesystem_below_a_directory_that_another_one_hides_ends_its_program_too() 
 }
 
 #[test]
-fn a_filesystem_whose_directory_is_renamed_is_found_and_mounted_where_it_belongs() {
+fn a_renamed_mount_point_is_detected_and_allows_a_remount() {
     scene(|_| {
         let harm = |disk: &Disk| std::fs::rename(disk.path("srv"), disk.path("elsewhere")).unwrap();
         let loss = Loss { root: Root::Private, harm, words: "was moved to", ..Loss::default() };
@@ -162,7 +162,7 @@ fn a_filesystem_whose_directory_is_renamed_is_found_and_mounted_where_it_belongs
 }
 
 #[test]
-fn a_filesystem_that_stops_after_errors_ends_its_program_and_is_mounted_again() {
+fn a_filesystem_error_kills_the_program_and_allows_a_remount() {
     scene(|_| {
         let harm = |disk: &Disk| {
             let name = disk.device.trim_start_matches("/dev/");
@@ -174,7 +174,7 @@ fn a_filesystem_that_stops_after_errors_ends_its_program_and_is_mounted_again() 
 }
 
 #[test]
-fn an_xfs_that_has_shut_itself_down_ends_its_program_and_is_mounted_again() {
+fn an_xfs_shutdown_kills_the_program_and_allows_a_remount() {
     scene(|_| {
         let harm = |disk: &Disk| {
             run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(disk.mount_point())).unwrap();

@@ -53,9 +53,9 @@ fn mounted(root: Root, test: &str) -> Option<(Bench, Disk, Place)> {
 }
 
 /// A process that keeps a mount busy.
-struct Squatter(Child);
+struct MountUser(Child);
 
-impl Squatter {
+impl MountUser {
     fn in_dir(dir: &Path) -> Self {
         Self(Command::new("/bin/sleep").arg("1000").current_dir(dir).spawn().unwrap())
     }
@@ -120,31 +120,31 @@ fn a_program_sees_it(root: Root, test: &str) {
 }
 
 #[test]
-fn a_program_sees_what_was_mounted_before_it_and_an_unmount_reaches_every_leash() {
+fn mounts_and_unmounts_reach_leashes_with_a_shared_root() {
     scene(|_| {
         a_program_sees_it(Root::Shared, "a program sees the mount");
     });
 }
 
 #[test]
-fn the_same_where_the_hosts_mounts_are_private() {
+fn mounts_and_unmounts_reach_leashes_with_a_private_root() {
     scene(|_| {
         a_program_sees_it(Root::Private, "a program sees the mount, private");
     });
 }
 
 #[test]
-fn a_busy_filesystem_is_held_with_its_holder_named_and_goes_when_that_does() {
+fn a_busy_filesystem_is_held_until_its_reported_user_exits() {
     scene(|_| {
         let Some((mut b, disk, place)) = mounted(Root::Shared, "busy") else { return };
-        let squatter = Squatter::in_dir(&disk.mount_point());
+        let mount_user = MountUser::in_dir(&disk.mount_point());
         let why = failed(stop(&mut b, &place));
-        assert!(why.contains(&format!("{} has its working directory there", squatter.named())), "{why}");
+        assert!(why.contains(&format!("{} has its working directory there", mount_user.named())), "{why}");
         assert_eq!(disk.mounts(), 1, "never lazily");
         assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
         let refused = b.agent.ask(Op::StartProgram { place: b.place("program", TOKEN), program: b.script("true") });
         assert!(matches!(refused, OperationOutcome::Refused { .. }), "{refused:?}");
-        squatter.end();
+        mount_user.end();
         eventually("an unmount by itself", || disk.is_free().then_some(()));
         assert_eq!(stop(&mut b, &place), OperationOutcome::Ok);
         assert_eq!(release(&mut b), OperationOutcome::Ok);
@@ -152,16 +152,16 @@ fn a_busy_filesystem_is_held_with_its_holder_named_and_goes_when_that_does() {
 }
 
 #[test]
-fn a_mount_that_another_namespace_keeps_is_not_taken_for_gone() {
+fn a_mount_in_another_namespace_fails_the_stop() {
     scene(|_| {
         let Some((mut b, disk, place)) = mounted(Root::Shared, "another namespace") else { return };
-        let squatter = Squatter::in_a_namespace_of_its_own();
+        let mount_user = MountUser::in_a_namespace_of_its_own();
         let why = failed(stop(&mut b, &place));
         let expected =
-            format!("mounted at {} in the mount namespace of {}", disk.mount_point().display(), squatter.named());
+            format!("mounted at {} in the mount namespace of {}", disk.mount_point().display(), mount_user.named());
         assert!(why.contains(&expected), "{why}");
         assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
-        squatter.end();
+        mount_user.end();
         eventually("a free device", || matches!(stop(&mut b, &place), OperationOutcome::Ok).then_some(()));
         assert!(disk.is_free());
     });
@@ -189,21 +189,21 @@ fn a_frozen_filesystem_is_never_reported_as_stopped() {
 }
 
 #[test]
-fn with_the_lease_the_program_dies_and_the_filesystem_is_unmounted_by_the_keeper_alone() {
+fn lease_expiry_kills_the_program_and_unmounts_the_filesystem() {
     scene(|_| {
         let Some((mut b, disk, place)) = mounted(Root::Shared, "lapse") else { return };
         let script = format!("exec 3>{}/open; sleep 1000", disk.mount_point().display());
         if b.start(&b.place("program", TOKEN), &script, "lapse").is_none() {
             return;
         }
-        let squatter = Squatter::in_dir(&disk.mount_point());
+        let mount_user = MountUser::in_dir(&disk.mount_point());
         b.voter.stop_acking();
-        b.agent.hear(|frame| match frame {
-            FromKeeper::Note { text, .. } if text.contains(&squatter.named()) => Some(()),
+        b.agent.wait_for(|frame| match frame {
+            FromKeeper::Note { text, .. } if text.contains(&mount_user.named()) => Some(()),
             _ => None,
         });
         assert_eq!(disk.mounts(), 1);
-        squatter.end();
+        mount_user.end();
         let session = b.session;
         b.agent.over_session(session);
         assert!(disk.is_free(), "over only when nothing is left");
@@ -213,25 +213,25 @@ fn with_the_lease_the_program_dies_and_the_filesystem_is_unmounted_by_the_keeper
 }
 
 #[test]
-fn an_agent_that_comes_back_finds_the_mount_and_the_next_keepers_life_unmounts_what_a_killed_one_left() {
+fn a_mount_survives_an_agent_restart_and_is_removed_after_a_keeper_crash() {
     scene(|_| {
         let Some((mut b, disk, place)) = mounted(Root::Private, "next life") else { return };
         let again = Agent::attach(&mut b.keeper);
         let what = RunningKind::Storage(disk.filesystem());
         assert_eq!(again.welcome.running, [Running { place, what }]);
 
-        let squatter = Squatter::in_dir(&disk.mount_point());
+        let mount_user = MountUser::in_dir(&disk.mount_point());
         b.keeper.signal(Signal::SIGKILL);
         b.keeper.wait();
         let mut next = Keeper::start(&b.dir);
         eventually("what prevents it", || {
             let log = b.read("keeper.log");
-            (log.contains("left by a previous keeper") && log.contains(&squatter.named())).then_some(())
+            (log.contains("left by a previous keeper") && log.contains(&mount_user.named())).then_some(())
         });
         assert!(std::os::unix::net::UnixStream::connect(next.places.keeper_socket()).is_err(), "it does not listen");
         let told = std::fs::read_to_string(next.places.keeper_waits()).unwrap();
         assert!(told.contains("left by a previous keeper"), "{told}");
-        squatter.end();
+        mount_user.end();
         let agent = Agent::attach(&mut next);
         assert!(!next.places.keeper_waits().exists());
         assert!(agent.welcome.clean && agent.welcome.running.is_empty());
@@ -240,7 +240,7 @@ fn an_agent_that_comes_back_finds_the_mount_and_the_next_keepers_life_unmounts_w
 }
 
 #[test]
-fn a_full_run_directory_holds_nothing_it_fails_starts_and_keeps_no_filesystem_mounted() {
+fn a_full_run_directory_fails_starts_but_not_stops() {
     scene(|_| {
         let Some(disk) = Disk::make(Root::Shared, "full run directory") else { return };
         let mut b = Bench::leased_in(|run_dir| {
@@ -314,7 +314,7 @@ fn a_device_or_mount_point_of_another_package_is_refused_whatever_its_name_and_s
 }
 
 #[test]
-fn what_an_operator_has_mounted_there_survives_a_refused_start_and_the_next_keepers_life() {
+fn a_manual_mount_survives_a_refused_start_and_a_keeper_restart() {
     scene(|_| {
         let Some(disk) = Disk::make(Root::Shared, "an operator's mount") else { return };
         let mut b = Bench::leased();
@@ -337,7 +337,7 @@ fn what_an_operator_has_mounted_there_survives_a_refused_start_and_the_next_keep
 }
 
 #[test]
-fn a_device_without_reservations_is_no_lun() {
+fn a_device_without_reservations_is_refused_as_a_lun() {
     scene(|_| {
         let Some(disk) = Disk::make(Root::Shared, "no lun") else { return };
         let mut b = Bench::leased();
@@ -351,7 +351,7 @@ fn a_device_without_reservations_is_no_lun() {
 }
 
 #[test]
-fn what_cannot_be_mounted_is_said_and_leaves_nothing() {
+fn a_failed_mount_is_explained_and_leaves_nothing() {
     scene(|_| {
         let Some(disk) = Disk::make(Root::Private, "refusals") else { return };
         let mut b = Bench::leased();

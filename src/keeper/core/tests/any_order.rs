@@ -34,7 +34,7 @@ enum Step {
     Program { which: usize, event: u8 },
     Address { which: usize, event: u8 },
     Storage { which: usize, good: bool },
-    Stranger { from: u64, kind: u8, session: u64, seq: u64 },
+    Datagram { from: u64, kind: u8, session: u64, seq: u64 },
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -66,17 +66,17 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             2 => (1..12u64).prop_map(|token| Step::Release { token }),
             8 => (0..8usize, 0..4u8).prop_map(|(which, event)| Step::Program { which, event }),
             4 => (0..8usize, 0..5u8).prop_map(|(which, event)| Step::Address { which, event }),
-            2 => stranger(0..8),
-            2 => stranger(0..2),
+            2 => datagram(0..8),
+            2 => datagram(0..2),
         ],
         1..200,
     )
 }
 
 /// A datagram of one of `kinds` from an arbitrary sender.
-fn stranger(kinds: std::ops::Range<u8>) -> impl Strategy<Value = Step> {
+fn datagram(kinds: std::ops::Range<u8>) -> impl Strategy<Value = Step> {
     let drawn = (0..5u64, kinds, 0..12u64, 0..6u64);
-    drawn.prop_map(|(from, kind, session, seq)| Step::Stranger { from, kind, session, seq })
+    drawn.prop_map(|(from, kind, session, seq)| Step::Datagram { from, kind, session, seq })
 }
 
 /// A program that runs on every node.
@@ -208,9 +208,9 @@ impl World {
             Step::Release { token } => self.release(Token(token)),
             Step::Program { which, event } => self.program(which, event),
             Step::Address { which, event } => self.address(which, event),
-            Step::Stranger { from, kind, session, seq } => self.stranger(NodeId(from), kind, SessionId(session), seq),
+            Step::Datagram { from, kind, session, seq } => self.datagram(NodeId(from), kind, SessionId(session), seq),
         }
-        self.look();
+        self.check_effects();
     }
 
     /// Like an agent, registers a session only if the previous one is over.
@@ -272,9 +272,9 @@ impl World {
     }
 
     fn storage(&mut self, which: usize, good: bool) {
-        let under_way: Vec<_> =
+        let in_progress: Vec<_> =
             self.storages.iter().filter_map(|(place, doing)| Some((place.clone(), (*doing)?))).collect();
-        let Some((place, doing)) = under_way.get(which % under_way.len().max(1)).cloned() else { return };
+        let Some((place, doing)) = in_progress.get(which % in_progress.len().max(1)).cloned() else { return };
         let why = "test".to_owned();
         let event = match (doing, good) {
             (Doing::Do, true) => StorageEvent::Up,
@@ -304,7 +304,7 @@ impl World {
         format!("{:?} {:?} {:?} up", self.leashes, self.addresses, self.storages)
     }
 
-    fn stranger(&mut self, from: NodeId, kind: u8, session: SessionId, seq: u64) {
+    fn datagram(&mut self, from: NodeId, kind: u8, session: SessionId, seq: u64) {
         let (ttl, nonce, set, incarnation) = (TTL, Nonce(session.0), SetId(1), Incarnation(9));
         // Some datagrams are addressed to an earlier keeper process.
         let life = if seq == 5 { Nonce(NONCE.0 - 1) } else { NONCE };
@@ -322,7 +322,7 @@ impl World {
     }
 
     /// Consumes the core's effects and checks the safety rules.
-    fn look(&mut self) {
+    fn check_effects(&mut self) {
         let now = HolderTime::from_millis(self.bench.ms);
         for effect in std::mem::take(&mut self.bench.said) {
             match effect {
@@ -384,7 +384,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(6), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_in_whatever_order_no_rule_is_broken(steps in steps()) {
+    fn random_event_sequences_break_no_rule(steps in steps()) {
         let mut world = World::new();
         for step in steps {
             world.step(step);

@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::state::DatagramKey;
 
 #[test]
-fn a_session_of_this_node_and_nonce_is_renewed_at_once_and_of_another_nonce_never() {
+fn only_a_session_with_the_keepers_nonce_is_renewed() {
     let mut b = Bench::attached();
     let (node, ttl) = (ME, TTL);
     b.learn(Fact::Registered { session: SessionId(3), node, nonce: Nonce(5), ttl });
@@ -17,7 +17,7 @@ fn a_session_of_this_node_and_nonce_is_renewed_at_once_and_of_another_nonce_neve
 }
 
 #[test]
-fn the_lease_runs_from_the_renewal_that_a_majority_acked_and_is_passed_on_as_it_advances() {
+fn the_deadline_follows_the_renewals_that_a_majority_acks() {
     let (mut b, session) = Bench::leased();
     let done = b.done();
     let passed_on = |until: u64| [format!("lease Some({until})"), format!("arm {}", until - MARGIN_MS)];
@@ -29,7 +29,7 @@ fn the_lease_runs_from_the_renewal_that_a_majority_acked_and_is_passed_on_as_it_
 }
 
 #[test]
-fn without_acks_from_a_majority_it_only_queries_and_once_t_has_passed_it_sends_nothing() {
+fn without_a_majority_the_holder_only_queries_until_expiry() {
     let (mut b, _) = Bench::leased();
     b.run(600);
     let sent = b.sent_to(2);
@@ -41,7 +41,7 @@ fn without_acks_from_a_majority_it_only_queries_and_once_t_has_passed_it_sends_n
 }
 
 #[test]
-fn when_the_lease_runs_out_the_session_is_over_only_once_everything_of_it_is_gone() {
+fn an_expired_session_is_over_only_when_its_resources_are_gone() {
     let (mut b, session) = Bench::leased();
     let (p, i) = (place("p", "program", 9, session), place("p", "ip", 9, session));
     b.running(&p, 100);
@@ -76,7 +76,7 @@ fn a_session_that_is_over_is_never_held_again_and_the_next_one_is() {
 }
 
 #[test]
-fn a_voters_word_that_the_log_ended_the_session_ends_it_at_once() {
+fn a_refusal_as_expired_ends_the_session_immediately() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -104,10 +104,10 @@ fn a_thawed_keeper_whose_lease_has_passed_starts_nothing() {
 }
 
 #[test]
-fn without_a_word_of_a_fit_agent_renewals_stop_and_go_on_with_the_next_one() {
+fn renewals_pause_while_the_agent_is_unresponsive() {
     let (mut b, _) = Bench::leased();
     let until = b.ms + GRACE.as_millis() as u64 + 100;
-    while b.ms < until && b.core.tenure.held().is_some() {
+    while b.ms < until && b.core.own_session.held().is_some() {
         let message = b.sent_to(2).into_iter().find(|m| is_renewal(m) || is_query(m));
         if let Some(Message::Renew { session, seq, .. } | Message::Query { session, seq, .. }) = message {
             b.ack(2, session, seq);
@@ -128,7 +128,7 @@ fn without_a_word_of_a_fit_agent_renewals_stop_and_go_on_with_the_next_one() {
 }
 
 #[test]
-fn what_is_known_of_the_log_never_goes_back_for_a_restarted_agent() {
+fn a_restarted_agent_cannot_roll_back_the_known_log() {
     let (mut b, session) = Bench::leased();
     b.attach();
     let before = b.core.knowledge().clone();
@@ -139,7 +139,7 @@ fn what_is_known_of_the_log_never_goes_back_for_a_restarted_agent() {
 }
 
 #[test]
-fn it_neither_acks_nor_says_it_is_ready_before_its_own_voter_up_is_known() {
+fn a_voter_is_ready_only_with_its_own_voter_up() {
     let mut b = Bench::attached();
     let ping = |b: &mut Bench| {
         b.input(Input::Datagram { from: NodeId(2), message: Message::Ping { nonce: Nonce(1) } });
@@ -151,7 +151,7 @@ fn it_neither_acks_nor_says_it_is_ready_before_its_own_voter_up_is_known() {
 }
 
 #[test]
-fn it_promises_to_others_and_agrees_when_the_promise_has_run_out() {
+fn a_voter_agrees_to_an_expiry_only_after_its_promise() {
     let mut b = Bench::attached();
     let session = SessionId(b.index + 1);
     b.learn(Fact::Registered { session, node: NodeId(2), nonce: Nonce(5), ttl: TTL });
@@ -172,7 +172,7 @@ fn it_promises_to_others_and_agrees_when_the_promise_has_run_out() {
 }
 
 #[test]
-fn an_agent_that_attaches_later_is_told_which_sessions_are_silent() {
+fn a_new_agent_learns_of_unresponsive_sessions() {
     let mut b = Bench::attached();
     let session = SessionId(b.index + 1);
     b.learn(Fact::Registered { session, node: NodeId(2), nonce: Nonce(5), ttl: TTL });
@@ -226,7 +226,7 @@ fn a_voter_that_begins_a_new_incarnation_after_it_agreed_is_asked_again() {
 }
 
 #[test]
-fn a_joining_nodes_ping_is_answered_and_nothing_else_of_it() {
+fn a_joining_node_may_only_ping() {
     let mut b = Bench::attached();
     let joiner = crate::net::datagram::JOINER;
     b.input(Input::Datagram { from: joiner, message: Message::Ping { nonce: Nonce(6) } });
@@ -235,7 +235,7 @@ fn a_joining_nodes_ping_is_answered_and_nothing_else_of_it() {
 }
 
 #[test]
-fn once_the_first_network_is_cut_only_questions_that_came_well_after_that_are_a_leaders() {
+fn only_pings_well_after_a_partition_indicate_a_leader() {
     let mut b = Bench::attached();
     let ask = |b: &mut Bench| b.input(Input::Datagram { from: NodeId(2), message: Message::Ping { nonce: Nonce(1) } });
     ask(&mut b);
@@ -253,7 +253,7 @@ fn once_the_first_network_is_cut_only_questions_that_came_well_after_that_are_a_
 }
 
 #[test]
-fn before_it_knows_which_node_it_is_it_answers_nobody() {
+fn an_unconfigured_keeper_ignores_datagrams() {
     let settings = Bench::attached().core.settings;
     let mut core = Core::new(settings, now(0));
     let message = Message::Ping { nonce: Nonce(1) };
@@ -261,7 +261,7 @@ fn before_it_knows_which_node_it_is_it_answers_nobody() {
 }
 
 #[test]
-fn reach_and_lease_sets_are_asked_of_other_keepers_and_of_this_one() {
+fn a_survey_includes_the_local_keeper() {
     let mut b = Bench::attached();
     let id = b.op(Op::AskSets { nodes: vec![ME, NodeId(2), NodeId(3)] });
     let Message::AskSet { nonce } = b.sent_to(2).remove(0) else { panic!("a question") };
@@ -282,7 +282,7 @@ fn a_keeper_belongs_to_one_node_of_one_cluster() {
 }
 
 #[test]
-fn datagram_keys_never_go_back_during_a_keepers_life_and_it_says_at_once_which_it_has() {
+fn key_changes_are_reported_immediately_and_never_rolled_back() {
     let mut b = Bench::attached();
     let with = |b: &Bench, at: u64, key: u8| {
         let mut configuration = b.core.configuration.clone().unwrap();
@@ -308,7 +308,7 @@ fn datagram_keys_never_go_back_during_a_keepers_life_and_it_says_at_once_which_i
 }
 
 #[test]
-fn with_enforcement_off_as_in_the_lab_the_end_of_a_lease_ends_nothing() {
+fn without_enforcement_resources_survive_lease_expiry() {
     let ends_by_itself = |enforcement: Enforcement| {
         let (mut b, session) = Bench::leased_with(enforcement);
         let (p, i) = (place("p", "program", 9, session), place("p", "ip", 9, session));
@@ -326,7 +326,7 @@ fn with_enforcement_off_as_in_the_lab_the_end_of_a_lease_ends_nothing() {
 }
 
 #[test]
-fn clocks_that_run_unevenly_are_told_at_once_with_every_view_and_noted_once_each_time() {
+fn clock_skew_is_in_every_report_and_logged_once() {
     let (mut b, _) = Bench::leased();
     b.told();
     let notes = |told: &[FromKeeper]| told.iter().filter(|f| matches!(f, FromKeeper::Note { .. })).count();
@@ -349,7 +349,7 @@ fn clocks_that_run_unevenly_are_told_at_once_with_every_view_and_noted_once_each
 }
 
 #[test]
-fn an_interface_that_carries_nothing_is_told_at_once_and_with_every_view_until_all_is_well() {
+fn a_failed_interface_is_reported_until_it_recovers() {
     let (mut b, _) = Bench::leased();
     let lost = BTreeMap::from([("eth0".to_owned(), "has no carrier".to_owned())]);
     b.input(Input::DeadInterfaces(lost.clone()));

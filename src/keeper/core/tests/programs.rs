@@ -19,7 +19,7 @@ fn ends(b: &mut Bench) -> Vec<String> {
 }
 
 #[test]
-fn a_program_is_spawned_under_the_leases_deadline_which_moves_on_with_the_lease() {
+fn a_programs_deadline_follows_the_lease() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     let id = b.op(Op::StartProgram { place: p.clone(), program: program() });
@@ -46,7 +46,7 @@ fn a_program_that_runs_is_found_and_not_started_twice() {
 }
 
 #[test]
-fn a_start_under_way_when_the_agent_changes_is_joined_by_the_next_one() {
+fn a_new_agent_joins_a_start_in_progress() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     assert_eq!(b.start(&p), None);
@@ -76,7 +76,7 @@ fn an_exit_is_reported_only_when_the_whole_namespace_is_gone() {
 }
 
 #[test]
-fn an_exit_that_no_agent_was_there_for_is_handed_over_once() {
+fn an_exit_without_an_agent_is_reported_once_on_attach() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -107,7 +107,7 @@ fn a_stop_signals_waits_its_grace_kills_and_is_done_when_init_is_gone() {
 }
 
 #[test]
-fn a_stop_asked_for_by_an_agent_that_is_gone_ends_in_an_exit_for_the_next_one() {
+fn a_previous_agents_stop_is_reported_as_an_exit() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -137,7 +137,7 @@ fn a_stop_during_the_start_kills_and_answers_both() {
 }
 
 #[test]
-fn a_start_that_failed_is_answered_when_nothing_of_it_is_left() {
+fn a_failed_start_is_answered_once_the_leash_is_gone() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     let id = b.op(Op::StartProgram { place: p.clone(), program: program() });
@@ -149,7 +149,7 @@ fn a_start_that_failed_is_answered_when_nothing_of_it_is_left() {
 }
 
 #[test]
-fn a_leash_killed_by_its_deadline_is_a_lapse_and_by_somebody_else_an_exit() {
+fn a_deadline_kill_is_a_lapse_and_an_external_kill_is_an_exit() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -171,7 +171,7 @@ fn a_program_of_another_ownership_is_neither_started_over_nor_stopped() {
 }
 
 #[test]
-fn an_address_comes_up_is_found_again_and_is_given_up() {
+fn an_address_is_started_once_and_released() {
     let (mut b, session) = Bench::leased();
     let i = place("p", "ip", 9, session);
     let id = b.op(Op::StartIp { place: i.clone(), ip: ip() });
@@ -185,7 +185,7 @@ fn an_address_comes_up_is_found_again_and_is_given_up() {
 }
 
 #[test]
-fn an_address_whose_guard_closed_by_itself_is_told_and_gone() {
+fn a_lapsed_address_is_reported_and_removed() {
     let (mut b, session) = Bench::leased();
     let i = place("p", "ip", 9, session);
     b.start_ip(&i);
@@ -222,7 +222,7 @@ fn an_operation_of_an_earlier_connection_is_not_answered_to_the_next() {
 }
 
 #[test]
-fn what_runs_on_every_node_outlives_sessions_and_ends_last_when_the_keeper_does() {
+fn unleased_programs_outlive_sessions_and_stop_with_the_keeper() {
     let (mut b, session) = Bench::leased();
     let (owned, everywhere) = (place("p", "a", 9, session), place("p", "b", 0, SessionId::NONE));
     [&owned, &everywhere].iter().for_each(|place| b.running(place, 7));

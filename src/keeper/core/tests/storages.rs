@@ -24,7 +24,7 @@ fn failed(outcome: Option<OperationOutcome>) -> String {
 }
 
 #[test]
-fn a_start_is_armed_with_the_lease_and_moved_with_it_and_finds_itself_done() {
+fn a_start_follows_the_lease_deadline_and_is_idempotent() {
     let (mut b, session) = Bench::leased();
     let l = place("p", "lun", 9, session);
     let id = b.op(Op::StartStorage { place: l.clone(), storage: lun() });
@@ -45,7 +45,7 @@ fn a_start_is_armed_with_the_lease_and_moved_with_it_and_finds_itself_done() {
 }
 
 #[test]
-fn a_start_that_failed_is_undone_before_that_is_said() {
+fn a_failed_start_is_undone_before_it_is_reported() {
     let (mut b, session) = Bench::leased();
     let f = place("p", "filesystem", 9, session);
     let id = b.op(Op::StartStorage { place: f.clone(), storage: filesystem() });
@@ -70,7 +70,7 @@ fn a_start_that_was_never_begun_fails_at_once_and_leaves_nothing_to_undo_or_hold
 }
 
 #[test]
-fn a_stop_that_is_stuck_names_the_reason_is_tried_again_and_nothing_is_released_or_started_meanwhile() {
+fn a_stuck_stop_is_retried_and_blocks_releases_and_starts() {
     let (mut b, session) = Bench::leased();
     let (l, f, p) = three_up(&mut b, session);
     b.op(Op::StopProgram { place: p.clone(), signal: 15, grace: Millis(100) });
@@ -93,7 +93,7 @@ fn a_stop_that_is_stuck_names_the_reason_is_tried_again_and_nothing_is_released_
 }
 
 #[test]
-fn a_stop_that_hangs_is_answered_in_time_and_is_never_taken_for_done() {
+fn a_hung_stop_times_out_and_is_not_treated_as_done() {
     let (mut b, session) = Bench::leased();
     let (_, f, p) = three_up(&mut b, session);
     b.op(Op::StopProgram { place: p.clone(), signal: 15, grace: Millis(100) });
@@ -108,7 +108,7 @@ fn a_stop_that_hangs_is_answered_in_time_and_is_never_taken_for_done() {
 }
 
 #[test]
-fn at_the_leases_end_everything_goes_down_from_the_top_and_only_then_the_session_is_over() {
+fn lease_expiry_stops_resources_in_reverse_before_the_session_is_over() {
     let (mut b, session) = Bench::leased();
     let (l, f, p) = three_up(&mut b, session);
     b.run(2000);
@@ -152,7 +152,7 @@ fn a_network_mount_is_aborted_at_the_leases_end_without_waiting_for_its_programs
 }
 
 #[test]
-fn a_start_that_the_leases_end_finds_on_its_way_is_killed_and_undone() {
+fn lease_expiry_kills_and_undoes_a_start_in_progress() {
     let (mut b, session) = Bench::leased();
     let f = place("p", "filesystem", 9, session);
     b.op(Op::StartStorage { place: f.clone(), storage: filesystem() });

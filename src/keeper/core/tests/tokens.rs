@@ -24,7 +24,7 @@ fn nothing_starts_when_less_than_the_leash_margin_of_the_lease_is_left() {
 }
 
 #[test]
-fn released_and_older_tokens_start_nothing_and_a_newer_agent_changes_nothing_about_that() {
+fn stale_tokens_are_refused_even_after_an_agent_restart() {
     let (mut b, session) = Bench::leased();
     let package = PackageName::new("p").unwrap();
     assert_eq!(b.ask(Op::Release { package: package.clone(), token: Token(9) }), Some(OperationOutcome::Ok));

@@ -4,7 +4,7 @@ use super::*;
 use crate::engine::codec;
 
 /// A snapshot written by 0.2.0. Every later release must either read it or decline the upgrade beforehand.
-const LEFT: &[u8] = include_bytes!("left-by-0.2.0");
+const SNAPSHOT_0_2_0: &[u8] = include_bytes!("left-by-0.2.0");
 
 impl Bench {
     /// Simulates an upgrade that takes `after_ms`. Returns false if the core is not idle.
@@ -35,7 +35,7 @@ fn busy() -> (Bench, SessionId) {
 }
 
 #[test]
-fn lease_promises_and_everything_that_is_up_are_the_next_programs() {
+fn an_upgrade_preserves_the_lease_tokens_and_resources() {
     let (mut b, session) = busy();
     let (before, shown) = (b.core.lease_view(now(b.ms)), b.attach().running);
     assert!(b.upgrade(50));
@@ -58,7 +58,7 @@ fn lease_promises_and_everything_that_is_up_are_the_next_programs() {
 }
 
 #[test]
-fn nothing_is_left_to_the_next_program_half_done() {
+fn an_upgrade_waits_for_operations_in_progress() {
     let (mut b, session) = busy();
     let web = place("q", "web", 0, SessionId::NONE);
     b.op(Op::Run { place: web.clone(), command: program(), within: Millis(1000) });
@@ -78,7 +78,7 @@ fn nothing_is_left_to_the_next_program_half_done() {
 }
 
 #[test]
-fn a_lease_that_ends_while_the_next_program_starts_is_over() {
+fn a_lease_that_expires_during_an_upgrade_is_lost() {
     let (mut b, session) = busy();
     assert!(b.upgrade(LEASE_MS + 1));
     let done = b.done();
@@ -89,15 +89,15 @@ fn a_lease_that_ends_while_the_next_program_starts_is_over() {
 /// Run this for a release that changes the snapshot. It adds a fixture named after the version.
 #[test]
 #[ignore = "writes what later releases are held against"]
-fn write_down_what_this_release_leaves() {
+fn write_snapshot_fixture() {
     let left = codec::encode(&busy().0.core.snapshot().unwrap());
     let name = format!("src/keeper/core/tests/left-by-{}", env!("CARGO_PKG_VERSION"));
     std::fs::write(std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(name), left).unwrap();
 }
 
 #[test]
-fn what_the_first_release_that_can_leaves_is_still_read() {
-    let read: Snapshot = codec::decode(LEFT).unwrap();
+fn the_snapshot_of_0_2_0_can_be_restored() {
+    let read: Snapshot = codec::decode(SNAPSHOT_0_2_0).unwrap();
     let (mut b, _) = busy();
     b.core = Core::resume(settings(Enforcement::Kernel), read, now(b.ms));
     assert_eq!(b.attach().running.len(), 4);

@@ -27,7 +27,7 @@ fn view(b: &mut Bench) -> Option<state::Watchdog> {
 }
 
 #[test]
-fn it_is_petted_from_its_opening_on_several_times_a_timeout_with_or_without_a_lease() {
+fn the_watchdog_is_petted_regularly_with_or_without_a_lease() {
     let (mut b, _) = watched();
     assert_eq!(count(&mut b, PET), 1);
     assert_eq!(view(&mut b), Some(state::Watchdog::Armed { timeout: TIMEOUT }));
@@ -39,7 +39,7 @@ fn it_is_petted_from_its_opening_on_several_times_a_timeout_with_or_without_a_le
 }
 
 #[test]
-fn a_keeper_that_stands_still_pets_nobody() {
+fn a_stalled_keeper_does_not_pet_the_watchdog() {
     let (mut b, _) = watched();
     count(&mut b, PET);
     b.frozen(60_000);
@@ -49,7 +49,7 @@ fn a_keeper_that_stands_still_pets_nobody() {
 }
 
 #[test]
-fn a_program_that_outlives_its_lease_starves_it_after_a_grace_and_is_named() {
+fn a_program_that_outlives_the_lease_starves_the_watchdog() {
     let (mut b, session) = watched();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -69,7 +69,7 @@ fn a_program_that_outlives_its_lease_starves_it_after_a_grace_and_is_named() {
 }
 
 #[test]
-fn an_address_that_cannot_be_given_up_at_the_leases_end_starves_it() {
+fn an_address_that_outlives_the_lease_starves_the_watchdog() {
     let (mut b, session) = watched();
     let i = place("p", "ip", 9, session);
     b.start_ip(&i);
@@ -83,7 +83,7 @@ fn an_address_that_cannot_be_given_up_at_the_leases_end_starves_it() {
 }
 
 #[test]
-fn what_dies_within_the_grace_starves_nobody() {
+fn an_exit_within_the_grace_period_does_not_starve_the_watchdog() {
     let (mut b, session) = watched();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -98,7 +98,7 @@ fn what_dies_within_the_grace_starves_nobody() {
 }
 
 #[test]
-fn a_stop_that_hangs_under_a_live_lease_starves_nobody() {
+fn a_hung_stop_with_a_valid_lease_does_not_starve_the_watchdog() {
     let (mut b, session) = watched();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -109,7 +109,7 @@ fn a_stop_that_hangs_under_a_live_lease_starves_nobody() {
 }
 
 #[test]
-fn an_orderly_end_disarms_it_before_the_process_ends() {
+fn a_graceful_shutdown_disarms_the_watchdog() {
     let (mut b, session) = watched();
     let p = place("p", "program", 9, session);
     b.running(&p, 100);
@@ -121,7 +121,7 @@ fn an_orderly_end_disarms_it_before_the_process_ends() {
 }
 
 #[test]
-fn one_whose_timeout_nobody_chose_is_stretched_to_what_the_profile_asks_for() {
+fn a_short_default_timeout_is_extended() {
     let (mut b, _) = Bench::leased();
     let least = Millis(TTL.0 * 2);
     b.input(Input::Watchdog(WatchdogEvent::Opened { timeout: Millis(least.0 - 1), is_chosen: false }));
@@ -137,7 +137,7 @@ fn one_whose_timeout_nobody_chose_is_stretched_to_what_the_profile_asks_for() {
 }
 
 #[test]
-fn one_that_would_reset_machines_whose_lease_survives_is_disarmed() {
+fn a_short_configured_timeout_disarms_the_watchdog() {
     let (mut b, _) = Bench::leased();
     opened(&mut b, Millis(TTL.0 * 2 - 1));
     assert_eq!(b.done().last().map(String::as_str), Some(DISARM));
@@ -152,7 +152,7 @@ fn one_that_would_reset_machines_whose_lease_survives_is_disarmed() {
 }
 
 #[test]
-fn one_that_cannot_be_had_is_said_and_leases_go_on() {
+fn an_unusable_watchdog_is_reported_and_renewals_continue() {
     let (mut b, _) = Bench::leased();
     b.input(Input::Watchdog(WatchdogEvent::Unusable { why: "gone fishing".to_owned() }));
     let told = b.told();

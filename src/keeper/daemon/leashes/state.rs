@@ -8,10 +8,10 @@ use std::time::Duration;
 use nix::sys::epoll::{EpollEvent, EpollFlags};
 use serde::{Deserialize, Serialize};
 
-use super::{BESIDE, Ground, Inits, Leashes, Live, OWN_EXE, SERVER, without_waiting};
+use super::{COMMAND_KEY, Inits, Leashes, Live, OWN_EXE, SERVER, WorkerState, reopen_nonblocking};
 use crate::engine::BootTime;
 use crate::host::inherited::Descriptors;
-use crate::keeper::daemon::beside::LeftState;
+use crate::keeper::daemon::leash_commands::LingeringOutput;
 use crate::keeper::fork_server::ForkServer;
 use crate::keeper::leash::{Leash, LeashState, OpId, Outputs, OutputsState};
 use crate::keeper_protocol::Place;
@@ -26,7 +26,7 @@ pub struct LeashesState {
     armed: Option<BootTime>,
     live: Vec<LiveState>,
     outputs: OutputsState,
-    left: Vec<LeftState>,
+    left: Vec<LingeringOutput>,
     last_number: u64,
 }
 
@@ -41,7 +41,7 @@ struct LiveState {
 impl Leashes {
     /// The upgrade state, or `None` while an operation is in progress.
     pub fn state(&self, kept: &mut Descriptors) -> Option<LeashesState> {
-        if !self.asked.is_empty() || !self.events.is_empty() || !self.ready.is_empty() {
+        if !self.pending.is_empty() || !self.events.is_empty() || !self.ready.is_empty() {
             return None;
         }
         let live = self.live.iter().map(|(number, live)| {
@@ -49,16 +49,16 @@ impl Leashes {
             Some(LiveState { number: *number, place, leash: live.leash.state(kept)?, op })
         });
         let live = live.collect::<Option<Vec<_>>>()?;
-        let left = self.beside.state(kept)?;
+        let left = self.commands.state(kept)?;
         let server = self.server.as_ref().map(|server| server.state(kept));
-        let (say, heard) = channel();
-        self.jobs.send(move |ground| {
+        let (sender, receiver) = channel();
+        self.jobs.send(move |worker| {
             let mut kept = Descriptors::default();
             // The receiver may have timed out.
-            let _ = say.send((ground.outputs.state(&mut kept), kept));
+            let _ = sender.send((worker.outputs.state(&mut kept), kept));
             None
         });
-        let (outputs, theirs) = heard.recv_timeout(ANSWER_WITHIN).ok()?;
+        let (outputs, theirs) = receiver.recv_timeout(ANSWER_WITHIN).ok()?;
         kept.append(theirs);
         Some(LeashesState { server, armed: self.armed, live, outputs, left, last_number: self.last_number })
     }
@@ -79,7 +79,7 @@ impl Leashes {
             entries.push(leash.gone_fd().and_then(|init| inits.add(init).ok()));
             leashes.push(leash);
         }
-        let mut new = Self::over(Ground { inits, outputs }).map_err(|e| e.to_string())?;
+        let mut new = Self::with_worker(WorkerState { inits, outputs }).map_err(|e| e.to_string())?;
         (new.armed, new.last_number) = (armed, last_number);
         if let Some(server) = server {
             let server = ForkServer::resume(server).map_err(|e| e.to_string())?;
@@ -90,12 +90,12 @@ impl Leashes {
             let LiveState { number, place, op, .. } = state;
             new.watch(leash.events_fd(), number)?;
             new.numbers.insert(place.clone(), number);
-            let log = pipe.as_ref().and_then(without_waiting);
+            let log = pipe.as_ref().and_then(reopen_nonblocking);
             new.live.insert(number, Live { leash, place, program: None, op: Some(OpId(op)), entry, log });
         }
         for left in &left {
             let log = new.live.get(&left.leash()).and_then(|live| live.log.as_ref());
-            new.beside.resume(left, log, (&new.poll, left.number() | BESIDE)).map_err(|e| e.to_string())?;
+            new.commands.resume(left, log, (&new.poll, left.number() | COMMAND_KEY)).map_err(|e| e.to_string())?;
         }
         Ok(new)
     }

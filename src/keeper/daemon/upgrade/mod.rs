@@ -31,7 +31,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::execv;
 
 use super::command::{CAN_RESUME, RESUME};
-use super::turn::Daemon;
+use super::event_loop::Daemon;
 use crate::engine::{HolderTime, codec};
 use crate::host::inherited::Descriptors;
 
@@ -61,14 +61,14 @@ impl Daemon {
             Upgrade::None => {}
             Upgrade::Trial(_) | Upgrade::Due { .. } => return,
         }
-        let (say, heard) = channel();
+        let (sender, receiver) = channel();
         let asks = Builder::new().name("pkgctl-upgrade".into()).spawn(move || {
             // Fails only while the process is exiting.
-            let _ = say.send(program().and_then(ask));
+            let _ = sender.send(program().and_then(check_can_resume));
         });
         match asks {
-            Ok(_) => self.upgrade = Upgrade::Trial(heard),
-            Err(why) => self.stays(&why.to_string()),
+            Ok(_) => self.upgrade = Upgrade::Trial(receiver),
+            Err(why) => self.abort_upgrade(&why.to_string()),
         }
     }
 
@@ -80,29 +80,29 @@ impl Daemon {
     }
 
     /// Advances the upgrade. Called in every loop iteration.
-    pub(super) fn mind_upgrade(&mut self) {
+    pub(super) fn advance_upgrade(&mut self) {
         match &mut self.upgrade {
             Upgrade::None => {}
-            Upgrade::Trial(heard) => match heard.try_recv() {
+            Upgrade::Trial(receiver) => match receiver.try_recv() {
                 Ok(Ok(program)) => {
                     let now = self.time();
                     self.upgrade = Upgrade::Due { program, pause: (now, now + PAUSE), retry_at: now };
                     self.watch_agent();
                 }
-                Ok(Err(why)) => self.stays(&why),
+                Ok(Err(why)) => self.abort_upgrade(&why),
                 Err(TryRecvError::Empty) => {}
-                Err(TryRecvError::Disconnected) => self.stays("cannot query the new executable"),
+                Err(TryRecvError::Disconnected) => self.abort_upgrade("cannot query the new executable"),
             },
             Upgrade::Due { program, pause, retry_at } => {
                 let (program, pause, retry_at, now) = (program.clone(), *pause, *retry_at, self.clock.now().holder);
                 if retry_at <= now
-                    && let Some(Err(why)) = self.become_program(&program)
+                    && let Some(Err(why)) = self.try_exec(&program)
                 {
-                    self.stays(&why);
+                    self.abort_upgrade(&why);
                 } else if pause.1 <= now {
                     let next = self.time() + BETWEEN_PAUSES;
                     self.upgrade = Upgrade::Due { program, pause: (next, next + PAUSE), retry_at };
-                    self.hear_agent_again();
+                    self.resume_agent_reads();
                 } else if now + SLOW_ATTEMPT <= self.clock.now().holder {
                     self.upgrade = Upgrade::Due { program, pause, retry_at: now + PAUSE / 2 };
                 }
@@ -111,7 +111,7 @@ impl Daemon {
         }
     }
 
-    fn stays(&mut self, why: &str) {
+    fn abort_upgrade(&mut self, why: &str) {
         self.upgrade = Upgrade::None;
         self.note(format!(
             "cannot upgrade the keeper in place, so it remains at pkgctl {}: {why}. Nothing was interrupted. To \
@@ -121,7 +121,7 @@ impl Daemon {
     }
 
     /// Executes `program`. Returns `None` if the keeper is busy, or an error if the exec fails.
-    fn become_program(&mut self, program: &Path) -> Option<Result<Infallible, String>> {
+    fn try_exec(&mut self, program: &Path) -> Option<Result<Infallible, String>> {
         let mut kept = Descriptors::default();
         let state = self.inherited(&mut kept)?;
         Some(exec(program, &state, kept))
@@ -155,7 +155,7 @@ fn program() -> Result<PathBuf, String> {
 }
 
 /// Checks that `program` can resume from this state format. Older releases reject the option.
-fn ask(program: PathBuf) -> Result<PathBuf, String> {
+fn check_can_resume(program: PathBuf) -> Result<PathBuf, String> {
     let asked = Command::new(&program)
         .args(["keeper", &format!("--{CAN_RESUME}={FORMAT}")])
         .stdin(Stdio::null())

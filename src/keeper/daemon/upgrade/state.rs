@@ -9,9 +9,9 @@ use crate::engine::codec;
 use crate::host::clock::ClockState;
 use crate::host::inherited::{Descriptors, take};
 use crate::keeper::core::Snapshot;
+use crate::keeper::daemon::event_loop::Daemon;
 use crate::keeper::daemon::leashes::LeashesState;
 use crate::keeper::daemon::storages::StoragesState;
-use crate::keeper::daemon::turn::Daemon;
 
 /// The version of [`Inherited`] and of the protocols on its descriptors, and of nothing else. A binary that does not
 /// support it declines before the upgrade begins.
@@ -47,7 +47,7 @@ impl Inherited {
 impl Daemon {
     /// Collects the state, or returns `None` while an operation is in progress.
     pub(super) fn inherited(&self, kept: &mut Descriptors) -> Option<Inherited> {
-        if !self.inputs.is_empty() || self.has_left() {
+        if !self.inputs.is_empty() || self.has_backlog() {
             return None;
         }
         let core = self.core().snapshot()?;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use nix::sys::epoll::EpollFlags;
 use nix::sys::signal::Signal;
 
+use super::event_loop::{Daemon, Source};
 use super::links::Received;
-use super::turn::{Daemon, Source};
 use crate::host::systemd::Systemd;
 use crate::keeper::core::{Input, ProgramEvent};
 use crate::keeper_protocol::Place;
@@ -15,13 +15,13 @@ use crate::keeper_protocol::Place;
 /// Maximum datagrams read from one socket at a time.
 const DATAGRAMS_MAX: usize = 256;
 /// Batch size for other events. Datagrams are read between batches.
-const PORTION: usize = 16;
+const BATCH_MAX: usize = 16;
 /// The loop's longest wait. The core or systemd may require a shorter one.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Whether a batch drained its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Portion {
+pub(super) enum Batch {
     Done,
     /// More events may be buffered even if the descriptor is not readable.
     Full,
@@ -29,51 +29,51 @@ pub(super) enum Portion {
 
 impl Daemon {
     /// Handles one batch of events from `source`.
-    pub(super) fn attend(&mut self, source: Source, flags: EpollFlags) -> Portion {
+    pub(super) fn dispatch(&mut self, source: Source, flags: EpollFlags) -> Batch {
         match source {
             Source::Signals => self.signalled(),
             Source::Listener => {
                 if self.agent.accept() {
                     self.watch_new_agent();
-                    self.take(Input::AgentConnected);
+                    self.handle_input(Input::AgentConnected);
                 }
             }
             Source::Agent => return self.agent_ready(flags),
-            Source::Addresses => return self.in_portions(|daemon| daemon.addresses.next_event()),
-            Source::Leashes => return self.in_portions(|daemon| daemon.leashes.next_event().map(program)),
-            Source::Unleased => return self.in_portions(|daemon| daemon.unleased.next_event().map(program)),
+            Source::Addresses => return self.handle_batch(|daemon| daemon.addresses.next_event()),
+            Source::Leashes => return self.handle_batch(|daemon| daemon.leashes.next_event().map(program)),
+            Source::Unleased => return self.handle_batch(|daemon| daemon.unleased.next_event().map(program)),
             Source::Storages => {
-                while let Some(stored) = self.storages.next_stored() {
-                    self.take_stored(stored);
+                while let Some(update) = self.storages.next_update() {
+                    self.handle_storage_update(update);
                 }
             }
             Source::Mounts => self.mounts_changed(),
             Source::Storage(number) => self.storage_ended(number),
-            Source::Link(_) => self.hear_links(),
+            Source::Link(_) => self.receive_datagrams(),
         }
-        Portion::Done
+        Batch::Done
     }
 
-    fn in_portions(&mut self, mut next: impl FnMut(&mut Self) -> Option<Input>) -> Portion {
-        for _ in 0..PORTION {
-            let Some(input) = next(self) else { return Portion::Done };
-            self.take(input);
+    fn handle_batch(&mut self, mut next: impl FnMut(&mut Self) -> Option<Input>) -> Batch {
+        for _ in 0..BATCH_MAX {
+            let Some(input) = next(self) else { return Batch::Done };
+            self.handle_input(input);
         }
-        Portion::Full
+        Batch::Full
     }
 
     /// Receives datagrams from other keepers.
-    pub(super) fn hear_links(&mut self) {
+    pub(super) fn receive_datagrams(&mut self) {
         for number in 0..self.links.count() {
             for _ in 0..DATAGRAMS_MAX {
                 match self.links.receive(number) {
                     Received::Message(from, message) => {
-                        if self.links.count() > 1 && self.apart.heard(from, number == 0, self.time()) {
+                        if self.links.count() > 1 && self.partitions.record(from, number == 0, self.time()) {
                             // Report the recovery first, because the message may be a ping for this previously
                             // partitioned node.
-                            self.mind_apart();
+                            self.check_partitions();
                         }
-                        self.take(Input::Datagram { from, message });
+                        self.handle_input(Input::Datagram { from, message });
                     }
                     Received::Dropped => {}
                     Received::Nothing => break,
@@ -90,12 +90,12 @@ impl Daemon {
                 continue;
             }
             tracing::info!("received signal {}; shutting down gracefully", signal.ssi_signo);
-            self.shown.leaving();
-            self.take(Input::Terminate);
+            self.service_status.leaving();
+            self.handle_input(Input::Terminate);
         }
     }
 
-    fn agent_ready(&mut self, flags: EpollFlags) -> Portion {
+    fn agent_ready(&mut self, flags: EpollFlags) -> Batch {
         if flags.contains(EpollFlags::EPOLLOUT) {
             let written = self.agent.write();
             self.after_agent(written);
@@ -103,39 +103,39 @@ impl Daemon {
         if flags.intersects(EpollFlags::EPOLLIN | EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR) {
             return self.read_agent();
         }
-        Portion::Done
+        Batch::Done
     }
 
     /// Reads from the socket only after all buffered frames have been handled.
-    fn read_agent(&mut self) -> Portion {
+    fn read_agent(&mut self) -> Batch {
         if self.is_pausing() {
-            return Portion::Done;
+            return Batch::Done;
         }
-        if self.take_frames() == Portion::Full {
-            return Portion::Full;
+        if self.handle_frames() == Batch::Full {
+            return Batch::Full;
         }
         let read = self.agent.read();
         if read.is_ok() {
-            return self.take_frames();
+            return self.handle_frames();
         }
         // Frames received before the disconnect are still valid.
-        while self.take_frames() == Portion::Full {}
+        while self.handle_frames() == Batch::Full {}
         self.after_agent(read);
-        Portion::Done
+        Batch::Done
     }
 
-    fn take_frames(&mut self) -> Portion {
-        for _ in 0..PORTION {
+    fn handle_frames(&mut self) -> Batch {
+        for _ in 0..BATCH_MAX {
             match self.agent.next_frame() {
-                Ok(Some(frame)) => self.take(Input::Frame(frame)),
-                Ok(None) => return Portion::Done,
+                Ok(Some(frame)) => self.handle_input(Input::Frame(frame)),
+                Ok(None) => return Batch::Done,
                 Err(why) => {
                     self.after_agent(Err(why));
-                    return Portion::Done;
+                    return Batch::Done;
                 }
             }
         }
-        Portion::Full
+        Batch::Full
     }
 }
 
@@ -144,14 +144,14 @@ fn program((place, event): (Place, ProgramEvent)) -> Input {
 }
 
 /// The keeper's status in systemd, if systemd started it.
-pub(super) struct Shown {
+pub(super) struct ServiceStatus {
     systemd: Systemd,
     /// The last reported status: whether a lease is held, and the number of programs.
     last: Cell<Option<(bool, usize)>>,
     leaving: Cell<bool>,
 }
 
-impl Shown {
+impl ServiceStatus {
     pub(super) fn new(systemd: Systemd) -> Self {
         Self { systemd, last: Cell::new(None), leaving: Cell::new(false) }
     }

@@ -21,13 +21,13 @@ use crate::keeper_protocol::{Exit, ProgramSpec};
 /// Bytes of output retained per command.
 const KEPT_BYTES: usize = 2048;
 /// Characters of output reported to the agent.
-const SAID_MAX_CHARS: usize = 300;
+const OUTPUT_MAX_CHARS: usize = 300;
 /// Maximum consecutive reads, so that one command cannot monopolize the loop.
 const READS_MAX: usize = 16;
 
 /// The commands that are running or whose output pipe still has writers, by number.
 #[derive(Debug, Default)]
-pub(super) struct Beside {
+pub(super) struct LeashCommands {
     all: BTreeMap<u64, Command>,
 }
 
@@ -49,13 +49,13 @@ struct Command {
 
 /// The upgrade state of an exited command whose output pipe still has writers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LeftState {
+pub(super) struct LingeringOutput {
     number: u64,
     leash: u64,
     output: RawFd,
 }
 
-impl LeftState {
+impl LingeringOutput {
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -65,12 +65,12 @@ impl LeftState {
     }
 }
 
-impl Beside {
+impl LeashCommands {
     /// The state for an in-place upgrade, or `None` while a command is running.
-    pub fn state(&self, kept: &mut Descriptors) -> Option<Vec<LeftState>> {
+    pub fn state(&self, kept: &mut Descriptors) -> Option<Vec<LingeringOutput>> {
         let left = self.all.iter().map(|(number, command)| {
             let output = command.output.as_ref().filter(|_| command.has_ended)?;
-            Some(LeftState { number: *number, leash: command.leash, output: kept.add(output.as_fd()) })
+            Some(LingeringOutput { number: *number, leash: command.leash, output: kept.add(output.as_fd()) })
         });
         left.collect()
     }
@@ -79,7 +79,12 @@ impl Beside {
     ///
     /// # Errors
     /// The descriptor is missing or cannot be polled.
-    pub fn resume(&mut self, left: &LeftState, log: Option<&File>, (poll, key): (&Epoll, u64)) -> Result<(), Errno> {
+    pub fn resume(
+        &mut self,
+        left: &LingeringOutput,
+        log: Option<&File>,
+        (poll, key): (&Epoll, u64),
+    ) -> Result<(), Errno> {
         let output = take(left.output)?;
         poll.add(&output, EpollEvent::new(EpollFlags::EPOLLIN, key))?;
         let command = Command {
@@ -119,7 +124,7 @@ impl Beside {
     }
 
     /// Reads a command's output, so that it does not block on a full pipe.
-    pub fn hear(&mut self, number: u64) {
+    pub fn read_output(&mut self, number: u64) {
         if let Some(command) = self.all.get_mut(&number) {
             command.read();
             if command.is_over() {
@@ -158,7 +163,7 @@ impl Beside {
         let command = self.all.get_mut(&number)?;
         command.read();
         command.has_ended = true;
-        let said = command.said();
+        let said = command.output_tail();
         if command.is_over() {
             self.all.remove(&number);
         }
@@ -173,7 +178,7 @@ impl Beside {
             .filter_map(|number| {
                 let mut command = self.all.remove(&number)?;
                 command.read();
-                let told = ProgramEvent::Ran { number, how: Err(why.to_owned()), said: command.said() };
+                let told = ProgramEvent::Ran { number, how: Err(why.to_owned()), said: command.output_tail() };
                 (!command.has_ended).then_some(told)
             })
             .collect()
@@ -219,10 +224,10 @@ impl Command {
     }
 
     /// The tail of the output, as a single line.
-    fn said(&self) -> String {
+    fn output_tail(&self) -> String {
         let text = String::from_utf8_lossy(&self.kept);
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        let surplus = line.chars().count().saturating_sub(SAID_MAX_CHARS);
+        let surplus = line.chars().count().saturating_sub(OUTPUT_MAX_CHARS);
         line.chars().skip(surplus).collect()
     }
 }

@@ -12,8 +12,8 @@ use crate::host::clock::boot_now;
 
 const NAME: &[u8] = b"pkgctl-guard";
 /// A keeper that has just died may hold the lock briefly.
-const LET_GO_WITHIN: Duration = Duration::from_millis(500);
-const LOOK_EVERY_MS: u8 = 10;
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MS: u8 = 10;
 
 /// The right to guard this machine's addresses.
 #[derive(Debug)]
@@ -29,9 +29,9 @@ impl GuardLock {
             match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(NAME)?) {
                 Ok(name) => return Ok(Some(Self { _name: name })),
                 Err(error) if error.kind() != ErrorKind::AddrInUse => return Err(error),
-                Err(_) if boot_now().since(begun) >= LET_GO_WITHIN => return Ok(None),
+                Err(_) if boot_now().since(begun) >= RELEASE_TIMEOUT => return Ok(None),
                 // The kernel has no notification for a released name.
-                Err(_) => drop(poll(&mut [], PollTimeout::from(LOOK_EVERY_MS))),
+                Err(_) => drop(poll(&mut [], PollTimeout::from(POLL_INTERVAL_MS))),
             }
         }
     }

@@ -17,14 +17,14 @@ pub struct StartupStatus<'s> {
 
 impl<'s> StartupStatus<'s> {
     /// Clears any status left by a previous keeper.
-    pub fn none(systemd: &'s Systemd, path: PathBuf) -> Self {
+    pub fn new(systemd: &'s Systemd, path: PathBuf) -> Self {
         let status = Self { systemd, path };
-        status.over();
+        status.clear();
         status
     }
 
     /// Publishes the current status. A failure does not abort the startup.
-    pub fn say(&self, what: &str) {
+    pub fn set(&self, what: &str) {
         self.systemd.status(what);
         if let Err(error) = self.write(what) {
             tracing::warn!(
@@ -36,13 +36,13 @@ impl<'s> StartupStatus<'s> {
 
     /// Replaces the file atomically, because the agent may read it at any time.
     fn write(&self, what: &str) -> io::Result<()> {
-        let beside = self.path.with_extension("new");
-        own_files::fresh(&beside)?.write_all(what.as_bytes())?;
-        fs::rename(beside, &self.path)
+        let temporary = self.path.with_extension("new");
+        own_files::fresh(&temporary)?.write_all(what.as_bytes())?;
+        fs::rename(temporary, &self.path)
     }
 
     /// Removes the status file.
-    pub fn over(&self) {
+    pub fn clear(&self) {
         match fs::remove_file(&self.path) {
             Err(e) if e.kind() != ErrorKind::NotFound => {
                 tracing::warn!("cannot remove {}: {e}", self.path.display());
@@ -57,17 +57,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_waited_for_is_there_to_read_until_it_is_over_and_nothing_older_is() {
+    fn the_file_holds_only_the_current_status() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keeper.waits");
         fs::write(&path, "what an earlier keeper said").unwrap();
         let systemd = Systemd::of_environment();
-        let status = StartupStatus::none(&systemd, path.clone());
+        let status = StartupStatus::new(&systemd, path.clone());
         assert!(!path.exists());
-        status.say("unmounting /srv/a");
-        status.say("/srv/a: busy");
+        status.set("unmounting /srv/a");
+        status.set("/srv/a: busy");
         assert_eq!(fs::read_to_string(&path).unwrap(), "/srv/a: busy");
-        status.over();
+        status.clear();
         assert!(!path.exists());
     }
 }

@@ -16,11 +16,11 @@ use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
 
 #[derive(Clone, Debug, Default)]
-pub struct Tenure {
+pub struct OwnSession {
     stage: Stage,
     /// Sessions up to this one have ended and are never held again.
     ended: SessionId,
-    /// The number of late renewals; see [`LATE_PARTS`].
+    /// The number of late renewals; see [`LATE_DIVISOR`].
     late: u64,
 }
 
@@ -39,7 +39,7 @@ enum Stage {
 
 /// The identity and settings with which the keeper adopts a session.
 #[derive(Clone, Copy, Debug)]
-pub struct KeeperLife {
+pub struct KeeperIdentity {
     pub node: NodeId,
     pub nonce: Nonce,
     pub renew_every: Duration,
@@ -50,21 +50,21 @@ pub struct KeeperLife {
 struct Held {
     holder: Holder,
     /// The expiry time last passed to the leashes and the guard.
-    given: Option<HolderTime>,
+    propagated_until: Option<HolderTime>,
     /// The longest ttl that may be requested (rule 4a).
     ceiling: Ceiling,
     /// After a ttl change, the shortest earlier ttl on which the current lease may still be based.
-    was: Option<Millis>,
+    earlier_ttl: Option<Millis>,
 }
 
 /// A renewal is late if the remaining lease time was less than the ttl divided by this.
-const LATE_PARTS: u32 = 3;
+const LATE_DIVISOR: u32 = 3;
 
 /// A new expiry time is passed to the leashes and the guard (rule 22) only if it has advanced by at least the ttl
 /// divided by this.
-const ADVANCE_PARTS: u32 = 20;
+const ADVANCE_DIVISOR: u32 = 20;
 
-impl Tenure {
+impl OwnSession {
     /// Restores the session after an in-place upgrade. The next renewal and the propagation of the deadline are due
     /// immediately.
     pub fn resume(
@@ -82,7 +82,7 @@ impl Tenure {
                     Holder::new(session, longest, renew_every, now).resumed(until, last_seq).with_extension(extension);
                 holder.ask_for(ttl, renew_every, now);
                 let ceiling = ceiling.unwrap_or(Ceiling { ttl, timed: LogIndex(0) });
-                Stage::Held(Box::new(Held { holder, given: None, ceiling, was: None }))
+                Stage::Held(Box::new(Held { holder, propagated_until: None, ceiling, earlier_ttl: None }))
             }
             None if ended == SessionId::NONE => Stage::Before,
             None => Stage::Over(ended),
@@ -90,7 +90,7 @@ impl Tenure {
         Self { stage, ended, late: 0 }
     }
 
-    /// The session held, for [`Tenure::resume`].
+    /// The session held, for [`OwnSession::resume`].
     pub fn held_session(&self) -> Option<HeldSession> {
         let Stage::Held(held) = &self.stage else { return None };
         let holder = &held.holder;
@@ -125,23 +125,23 @@ impl Tenure {
 
     /// Adopts the newest live session with this keeper's nonce (rule 4), unless a session is still held or ending (rule
     /// 5). Returns whether one was adopted.
-    pub fn adopt(&mut self, knowledge: &Knowledge, life: KeeperLife, now: HolderTime) -> bool {
+    pub fn adopt(&mut self, knowledge: &Knowledge, identity: KeeperIdentity, now: HolderTime) -> bool {
         match self.stage {
             Stage::Before | Stage::Over(_) => {}
             Stage::Held(_) | Stage::Ending(_) => return false,
         }
         let mine = |(id, known): (&SessionId, &KnownSession)| {
-            let mine = known.node == life.node && known.nonce == life.nonce && *id > self.ended;
+            let mine = known.node == identity.node && known.nonce == identity.nonce && *id > self.ended;
             mine.then_some((*id, Ceiling { ttl: known.ttl, timed: known.timed }))
         };
         let Some((session, ceiling)) = knowledge.sessions.iter().rev().find_map(mine) else { return false };
-        let holder = Holder::new(session, ceiling.ttl, life.renew_every, now).under(life.rules);
-        self.stage = Stage::Held(Box::new(Held { holder, given: None, ceiling, was: None }));
+        let holder = Holder::new(session, ceiling.ttl, identity.renew_every, now).under(identity.rules);
+        self.stage = Stage::Held(Box::new(Held { holder, propagated_until: None, ceiling, earlier_ttl: None }));
         true
     }
 
     /// Switches to the `wanted` ttl, as far as the log allows (rule 4a). [`Self::view`] reports the resulting ceiling.
-    pub fn pace(&mut self, wanted: Millis, renew_every: Duration, knowledge: &Knowledge, now: HolderTime) {
+    pub fn set_ttl(&mut self, wanted: Millis, renew_every: Duration, knowledge: &Knowledge, now: HolderTime) {
         let Stage::Held(held) = &mut self.stage else { return };
         let known = knowledge.sessions.get(&held.holder.session());
         if let Some(known) = known.filter(|known| known.timed > held.ceiling.timed) {
@@ -150,7 +150,7 @@ impl Tenure {
         let ttl = wanted.min(held.ceiling.ttl);
         let before = held.holder.ttl();
         if ttl != before {
-            held.was = Some(held.was.map_or(before, |was| was.min(before)));
+            held.earlier_ttl = Some(held.earlier_ttl.map_or(before, |earlier_ttl| earlier_ttl.min(before)));
             held.holder.ask_for(ttl, renew_every, now);
         }
         // Once the ceiling has been lowered, only a newer log entry raises it again.
@@ -158,11 +158,11 @@ impl Tenure {
     }
 
     /// The reason why the session must end now, if the log has terminated it or its lease has expired (rule 8a).
-    /// `silence` explains why the lease was not renewed.
-    pub fn doom(&self, knowledge: &Knowledge, silence: &str, now: HolderTime) -> Option<String> {
+    /// `expiry_cause` explains why the lease was not renewed.
+    pub fn reason_to_end(&self, knowledge: &Knowledge, expiry_cause: &str, now: HolderTime) -> Option<String> {
         let Stage::Held(held) = &self.stage else { return None };
         let session = held.holder.session();
-        let lapsed = || Some(format!("the node's lease expired: {silence}"));
+        let lapsed = || Some(format!("the node's lease expired: {expiry_cause}"));
         match held.holder.ending() {
             Some(Ending::Expired) => Some("a voter reports that the cluster revoked this node's lease".to_owned()),
             Some(Ending::Lapsed) => lapsed(),
@@ -179,11 +179,11 @@ impl Tenure {
                 let before = held.holder.deadline();
                 let moved = held.holder.receive(now, from, message) && held.holder.deadline() > before;
                 // A lease granted before the ttl was raised is measured against the old ttl.
-                let ttl = held.was.unwrap_or(held.holder.ttl()).min(held.holder.ttl());
-                let is_late = |until: HolderTime| until.since(now) < ttl.duration() / LATE_PARTS;
+                let ttl = held.earlier_ttl.unwrap_or(held.holder.ttl()).min(held.holder.ttl());
+                let is_late = |until: HolderTime| until.since(now) < ttl.duration() / LATE_DIVISOR;
                 self.late += u64::from(moved && before.is_some_and(is_late));
                 let left = held.holder.deadline().map_or(Duration::ZERO, |until| until.since(now));
-                held.was.take_if(|was| left > was.duration());
+                held.earlier_ttl.take_if(|earlier_ttl| left > earlier_ttl.duration());
             }
             Stage::Before | Stage::Ending(_) | Stage::Over(_) => {}
         }
@@ -198,7 +198,7 @@ impl Tenure {
     }
 
     /// Marks an ending session as over once its resources are gone. Returns whether the stage changed.
-    pub fn nothing_left(&mut self) -> bool {
+    pub fn mark_over(&mut self) -> bool {
         let Stage::Ending(session) = self.stage else { return false };
         self.stage = Stage::Over(session);
         true
@@ -231,9 +231,9 @@ impl Tenure {
     }
 
     /// The expiry time last passed to the leashes and the guard.
-    pub fn given(&self) -> Option<HolderTime> {
+    pub fn propagated_until(&self) -> Option<HolderTime> {
         match &self.stage {
-            Stage::Held(held) => held.given,
+            Stage::Held(held) => held.propagated_until,
             Stage::Before | Stage::Ending(_) | Stage::Over(_) => None,
         }
     }
@@ -242,11 +242,11 @@ impl Tenure {
     pub fn advance(&mut self) -> Option<HolderTime> {
         let Stage::Held(held) = &mut self.stage else { return None };
         let until = held.holder.deadline()?;
-        let step = held.holder.ttl().duration() / ADVANCE_PARTS;
-        if held.given.is_some_and(|given| until < given + step) {
+        let step = held.holder.ttl().duration() / ADVANCE_DIVISOR;
+        if held.propagated_until.is_some_and(|propagated_until| until < propagated_until + step) {
             return None;
         }
-        held.given = Some(until);
+        held.propagated_until = Some(until);
         Some(until)
     }
 
@@ -309,60 +309,61 @@ mod tests {
     }
 
     /// A single-voter cluster whose session has just been renewed.
-    fn held() -> (Tenure, Knowledge) {
+    fn held() -> (OwnSession, Knowledge) {
         let mut known = Knowledge { index: LogIndex(6), ..Knowledge::default() };
         learn(&mut known, Fact::SetAdded { set: SetId(7), members: [ME].into() });
         learn(&mut known, Fact::VoterUp { voter: ME, nonce: LIFE, incarnation: Incarnation(8) });
         learn(&mut known, timed(1500));
-        let (mut tenure, life) =
-            (Tenure::default(), KeeperLife { node: ME, nonce: LIFE, renew_every: EVERY, rules: Rules::ALL });
-        assert!(tenure.adopt(&known, life, at(0)));
-        renew(&mut tenure, &known, 0);
-        (tenure, known)
+        let (mut own_session, identity) =
+            (OwnSession::default(), KeeperIdentity { node: ME, nonce: LIFE, renew_every: EVERY, rules: Rules::ALL });
+        assert!(own_session.adopt(&known, identity, at(0)));
+        renew(&mut own_session, &known, 0);
+        (own_session, known)
     }
 
     /// Acks the renewal or query that is due. Returns the requested ttl if it was a renewal.
-    fn answered(tenure: &mut Tenure, known: &Knowledge, ms: u64) -> Option<Millis> {
-        let due = tenure.due(known, at(ms));
+    fn answered(own_session: &mut OwnSession, known: &Knowledge, ms: u64) -> Option<Millis> {
+        let due = own_session.due(known, at(ms));
         let (session, seq, ttl) = match due.first() {
             Some((_, Message::Renew { session, seq, ttl, .. })) => (*session, *seq, Some(*ttl)),
             Some((_, Message::Query { session, seq, .. })) => (*session, *seq, None),
             other => panic!("{other:?}"),
         };
         let ack = Message::Ack { session, seq, promised: true, set: SetId(7), members: vec![ME] };
-        tenure.receive(ME, &ack, at(ms));
+        own_session.receive(ME, &ack, at(ms));
         ttl
     }
 
-    fn renew(tenure: &mut Tenure, known: &Knowledge, ms: u64) -> Millis {
-        answered(tenure, known, ms).expect("a renewal is due")
+    fn renew(own_session: &mut OwnSession, known: &Knowledge, ms: u64) -> Millis {
+        answered(own_session, known, ms).expect("a renewal is due")
     }
 
-    fn ceiling(tenure: &Tenure) -> u64 {
-        tenure.view(at(0)).ceiling.unwrap().ttl.0
-    }
-
-    #[test]
-    fn a_shorter_lease_is_asked_for_first_and_said_once_nothing_rests_on_a_longer_one() {
-        let (mut tenure, known) = held();
-        let pace = |tenure: &mut Tenure, wanted, ms| tenure.pace(Millis(wanted), EVERY, &known, at(ms));
-        pace(&mut tenure, 400, 100);
-        assert_eq!((renew(&mut tenure, &known, 100), ceiling(&tenure)), (Millis(400), 1500));
-        assert!(tenure.view(at(100)).left > Millis(1300), "the lease that is held stays as long as it is");
-        pace(&mut tenure, 400, 1500);
-        assert_eq!(ceiling(&tenure), 1500);
-        pace(&mut tenure, 400, 1600);
-        assert_eq!(ceiling(&tenure), 400);
+    fn ceiling(own_session: &OwnSession) -> u64 {
+        own_session.view(at(0)).ceiling.unwrap().ttl.0
     }
 
     #[test]
-    fn a_renewal_is_late_by_the_lease_that_it_renews() {
-        let (mut tenure, mut known) = held();
+    fn the_ceiling_drops_only_after_the_longer_lease_has_expired() {
+        let (mut own_session, known) = held();
+        let set_ttl =
+            |own_session: &mut OwnSession, wanted, ms| own_session.set_ttl(Millis(wanted), EVERY, &known, at(ms));
+        set_ttl(&mut own_session, 400, 100);
+        assert_eq!((renew(&mut own_session, &known, 100), ceiling(&own_session)), (Millis(400), 1500));
+        assert!(own_session.view(at(100)).left > Millis(1300), "the lease that is held stays as long as it is");
+        set_ttl(&mut own_session, 400, 1500);
+        assert_eq!(ceiling(&own_session), 1500);
+        set_ttl(&mut own_session, 400, 1600);
+        assert_eq!(ceiling(&own_session), 400);
+    }
+
+    #[test]
+    fn lateness_is_measured_against_the_renewed_leases_ttl() {
+        let (mut own_session, mut known) = held();
         learn(&mut known, timed(4000));
-        tenure.pace(Millis(4000), EVERY, &known, at(600));
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(600));
         let mut late_after = |ms| {
-            answered(&mut tenure, &known, ms);
-            tenure.view(at(ms)).late
+            answered(&mut own_session, &known, ms);
+            own_session.view(at(ms)).late
         };
         assert_eq!(late_after(700), 0, "half of the lease of 1.5 s was left");
         assert_eq!(late_after(800), 0);
@@ -372,35 +373,35 @@ mod tests {
 
     #[test]
     fn two_changes_in_a_row_wait_for_the_longest_lease_of_all() {
-        let (mut tenure, mut known) = held();
+        let (mut own_session, mut known) = held();
         learn(&mut known, timed(4000));
-        tenure.pace(Millis(4000), EVERY, &known, at(100));
-        assert_eq!(renew(&mut tenure, &known, 100), Millis(4000));
-        tenure.pace(Millis(1500), EVERY, &known, at(200));
-        tenure.pace(Millis(400), EVERY, &known, at(1000));
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(100));
+        assert_eq!(renew(&mut own_session, &known, 100), Millis(4000));
+        own_session.set_ttl(Millis(1500), EVERY, &known, at(200));
+        own_session.set_ttl(Millis(400), EVERY, &known, at(1000));
         let lease_ends = 100 + u64::try_from(lease_length(Millis(4000)).as_millis()).unwrap();
-        tenure.pace(Millis(400), EVERY, &known, at(lease_ends - 1));
-        assert_eq!(ceiling(&tenure), 4000, "the lease of 4 s lasts");
-        tenure.pace(Millis(400), EVERY, &known, at(lease_ends + 100));
-        assert_eq!(ceiling(&tenure), 400);
+        own_session.set_ttl(Millis(400), EVERY, &known, at(lease_ends - 1));
+        assert_eq!(ceiling(&own_session), 4000, "the lease of 4 s lasts");
+        own_session.set_ttl(Millis(400), EVERY, &known, at(lease_ends + 100));
+        assert_eq!(ceiling(&own_session), 400);
     }
 
     #[test]
-    fn a_longer_lease_waits_for_an_entry_that_is_newer_than_its_own_word() {
-        let (mut tenure, mut known) = held();
-        tenure.pace(Millis(4000), EVERY, &known, at(100));
-        assert_eq!(renew(&mut tenure, &known, 100), Millis(1500), "the log does not allow it yet");
+    fn a_longer_ttl_needs_a_newer_log_entry() {
+        let (mut own_session, mut known) = held();
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(100));
+        assert_eq!(renew(&mut own_session, &known, 100), Millis(1500), "the log does not allow it yet");
         learn(&mut known, timed(4000));
-        tenure.pace(Millis(4000), EVERY, &known, at(200));
-        assert_eq!(renew(&mut tenure, &known, 200), Millis(4000));
-        tenure.pace(Millis(400), EVERY, &known, at(300));
-        tenure.pace(Millis(400), EVERY, &known, at(5000));
-        assert_eq!(ceiling(&tenure), 400);
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(200));
+        assert_eq!(renew(&mut own_session, &known, 200), Millis(4000));
+        own_session.set_ttl(Millis(400), EVERY, &known, at(300));
+        own_session.set_ttl(Millis(400), EVERY, &known, at(5000));
+        assert_eq!(ceiling(&own_session), 400);
         // The lower ceiling may be about to be committed, so the earlier entry no longer permits a longer ttl.
-        tenure.pace(Millis(4000), EVERY, &known, at(5100));
-        assert_eq!(ceiling(&tenure), 400);
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(5100));
+        assert_eq!(ceiling(&own_session), 400);
         learn(&mut known, timed(4000));
-        tenure.pace(Millis(4000), EVERY, &known, at(5200));
-        assert_eq!(ceiling(&tenure), 4000);
+        own_session.set_ttl(Millis(4000), EVERY, &known, at(5200));
+        assert_eq!(ceiling(&own_session), 4000);
     }
 }

@@ -17,7 +17,7 @@ fn spawned(b: &mut Bench) -> Vec<String> {
 }
 
 #[test]
-fn a_bounded_number_of_starts_is_under_way_and_the_next_follows_when_one_has_ended() {
+fn concurrent_starts_are_limited_and_queued_in_order() {
     let (mut b, session) = Bench::leased();
     let places = crowd(session);
     let ids: Vec<u64> =
@@ -31,7 +31,7 @@ fn a_bounded_number_of_starts_is_under_way_and_the_next_follows_when_one_has_end
 }
 
 #[test]
-fn a_start_that_takes_long_holds_up_no_other_one_for_more_than_a_second() {
+fn a_slow_start_delays_others_for_at_most_a_second() {
     let (mut b, session) = Bench::leased();
     for place in crowd(session) {
         b.op(Op::StartProgram { place, program: program() });
@@ -61,7 +61,7 @@ fn stops_renewals_and_deadlines_wait_for_no_start() {
 }
 
 #[test]
-fn what_is_stopped_before_its_turn_never_begins_and_its_token_can_be_released() {
+fn a_cancelled_queued_start_never_runs_or_blocks_the_release() {
     let (mut b, session) = Bench::leased();
     let places = crowd(session);
     let ids: Vec<u64> =
@@ -84,7 +84,7 @@ fn what_is_stopped_before_its_turn_never_begins_and_its_token_can_be_released() 
 }
 
 #[test]
-fn what_waits_for_its_turn_when_the_session_ends_is_gone_with_it() {
+fn queued_starts_are_dropped_when_the_session_ends() {
     let (mut b, session) = Bench::leased();
     let mut places = crowd(session);
     for place in &places {

@@ -14,11 +14,11 @@ use crate::host::process::signal_all;
 use crate::host::units::bond::Binding;
 use crate::host::units::tag::Tag;
 
-const LOOK_EVERY_MS: u16 = 2;
+const POLL_INTERVAL_MS: u16 = 2;
 /// The cgroup must be empty for this many consecutive polls (200 ms).
-const EMPTY_LOOKS: u32 = 100;
+const EMPTY_POLLS: u32 = 100;
 /// After this many polls (one minute), unkillable processes are left to systemd.
-const LOOKS_MAX: u32 = 30_000;
+const POLLS_MAX: u32 = 30_000;
 
 /// The entry point of `pkgctl end`.
 pub fn run(arguments: &[OsString]) -> ExitCode {
@@ -32,8 +32,8 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let cgroup = cgroup::of(&unit);
-    let (mut looks, mut empty) = (0, 0);
-    while empty < EMPTY_LOOKS && looks < LOOKS_MAX {
+    let (mut polls, mut empty) = (0, 0);
+    while empty < EMPTY_POLLS && polls < POLLS_MAX {
         let in_cgroup = cgroup.as_deref().filter(|cgroup| cgroup.is_dir()).map(kill);
         let tagged = binding.tag.map(Tag::processes).unwrap_or_default();
         signal_all(&tagged, Signal::SIGKILL);
@@ -42,8 +42,8 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         }
         let left = in_cgroup.unwrap_or(0) + tagged.len();
         empty = if left == 0 { empty + 1 } else { 0 };
-        looks += 1;
-        let _ = poll(&mut [], PollTimeout::from(LOOK_EVERY_MS));
+        polls += 1;
+        let _ = poll(&mut [], PollTimeout::from(POLL_INTERVAL_MS));
     }
     ExitCode::SUCCESS
 }

@@ -22,7 +22,7 @@ const SOCKET_MODE: u32 = 0o600;
 
 /// The listening socket and the current connection.
 #[derive(Debug)]
-pub struct AgentEnd {
+pub struct AgentSocket {
     listener: UnixListener,
     path: PathBuf,
     /// Identifies the socket file that was bound at `path`.
@@ -55,7 +55,7 @@ pub enum Lost {
     Slow,
 }
 
-impl AgentEnd {
+impl AgentSocket {
     /// Replaces any existing socket file, which must be stale because the caller holds the keeper's lock.
     ///
     /// # Errors
@@ -74,7 +74,7 @@ impl AgentEnd {
     ///
     /// # Errors
     /// Another process listens on the path, or binding fails.
-    pub fn keep_name(&mut self) -> io::Result<bool> {
+    pub fn rebind_if_removed(&mut self) -> io::Result<bool> {
         if self.socket.is_at(&self.path) {
             return Ok(false);
         }
@@ -165,9 +165,9 @@ impl AgentEnd {
     ///
     /// # Errors
     /// The connection is lost, or the agent has fallen too far behind.
-    pub fn tell(&mut self, word: &FromKeeper) -> Result<(), Lost> {
+    pub fn tell(&mut self, message: &FromKeeper) -> Result<(), Lost> {
         let Some(connection) = &mut self.current else { return Ok(()) };
-        connection.out.extend_from_slice(&frame::encode(word, FRAME_MAX_BYTES)?);
+        connection.out.extend_from_slice(&frame::encode(message, FRAME_MAX_BYTES)?);
         if connection.out.len() - connection.written > OUT_MAX_BYTES {
             return Err(Lost::Slow);
         }
@@ -209,7 +209,7 @@ impl AgentEnd {
     }
 }
 
-impl Drop for AgentEnd {
+impl Drop for AgentSocket {
     fn drop(&mut self) {
         if self.socket.is_at(&self.path) {
             // On failure, the next keeper removes the file.
@@ -237,26 +237,26 @@ mod tests {
     use super::*;
     use crate::net::socket_path::until_dead;
 
-    fn listening() -> (tempfile::TempDir, PathBuf, AgentEnd) {
+    fn listening() -> (tempfile::TempDir, PathBuf, AgentSocket) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("run").join("keeper.sock");
         std::fs::create_dir(dir.path().join("run")).unwrap();
-        let end = AgentEnd::listen(&path).unwrap();
+        let end = AgentSocket::listen(&path).unwrap();
         (dir, path, end)
     }
 
     #[test]
-    fn a_name_that_is_taken_away_is_bound_again_and_the_connected_agent_stays() {
+    fn a_deleted_socket_is_recreated_without_dropping_the_agent() {
         let (_dir, path, mut end) = listening();
-        assert!(!end.keep_name().unwrap());
+        assert!(!end.rebind_if_removed().unwrap());
         let mut agent = UnixStream::connect(&path).unwrap();
         assert!(end.accept());
         for what in
             [|path: &Path| std::fs::remove_file(path), |path: &Path| std::fs::remove_dir_all(path.parent().unwrap())]
         {
             what(&path).unwrap();
-            assert!(end.keep_name().unwrap());
-            assert!(!end.keep_name().unwrap());
+            assert!(end.rebind_if_removed().unwrap());
+            assert!(!end.rebind_if_removed().unwrap());
             assert_eq!(std::fs::symlink_metadata(&path).unwrap().permissions().mode() & 0o777, SOCKET_MODE);
             end.tell(&FromKeeper::WantsVoterUp).unwrap();
             assert!(agent.read(&mut [0; 64]).unwrap() > 0, "the old connection lives");
@@ -269,18 +269,18 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_a_live_process_or_a_file_has_is_left_to_it_and_a_dead_socket_is_replaced() {
+    fn only_a_stale_socket_is_replaced() {
         let (_dir, path, mut end) = listening();
         std::fs::remove_file(&path).unwrap();
         let other = UnixListener::bind(&path).unwrap();
-        assert_eq!(end.keep_name().unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert_eq!(end.rebind_if_removed().unwrap_err().kind(), ErrorKind::AddrInUse);
         drop(other);
         until_dead(&path);
-        assert!(end.keep_name().unwrap());
+        assert!(end.rebind_if_removed().unwrap());
         assert_eq!(look(&path).unwrap(), Found::Live);
         std::fs::remove_file(&path).unwrap();
         std::fs::write(&path, "precious").unwrap();
-        assert_eq!(end.keep_name().unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(end.rebind_if_removed().unwrap_err().kind(), ErrorKind::AlreadyExists);
         drop(end);
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "precious");
     }

@@ -38,7 +38,7 @@ fn source_to(client: &str) -> Option<IpAddr> {
 }
 
 fn put_back(b: &mut Bench, address: &str) {
-    b.agent.hear(|frame| match frame {
+    b.agent.wait_for(|frame| match frame {
         FromKeeper::Note { text, .. }
             if text.contains(address) && text.contains("after another process deleted it") =>
         {
@@ -49,7 +49,7 @@ fn put_back(b: &mut Bench, address: &str) {
 }
 
 #[test]
-fn an_address_that_goes_takes_no_other_along_whatever_came_first() {
+fn removing_an_address_preserves_the_others_in_any_order() {
     scene(|_| {
         promote(false);
         let mut b = Bench::leased();
@@ -98,7 +98,7 @@ fn a_killed_keepers_address_is_cleaned_up_without_the_others_of_its_subnet() {
 }
 
 #[test]
-fn a_subnet_is_reached_while_any_address_of_it_is_there_and_not_after_the_last() {
+fn a_subnet_route_lasts_until_its_last_address_is_removed() {
     scene(|_| {
         promote(true);
         let mut b = Bench::leased();
@@ -141,7 +141,7 @@ fn a_subnet_is_reached_while_any_address_of_it_is_there_and_not_after_the_last()
 }
 
 #[test]
-fn a_node_in_a_larger_net_never_speaks_as_a_package() {
+fn a_node_in_a_larger_subnet_keeps_its_own_source_address() {
     scene(|_| {
         let mut b = Bench::leased();
         let (own, client) = (OWN[0].0, CLIENT[0]);
@@ -158,7 +158,7 @@ fn a_node_in_a_larger_net_never_speaks_as_a_package() {
 }
 
 #[test]
-fn an_address_that_somebody_flushes_is_put_back_under_its_connections() {
+fn a_flushed_address_is_restored_and_keeps_its_connections() {
     scene(|scene| {
         let mut b = Bench::leased();
         let places = [0, 1].map(|family| {

@@ -14,7 +14,7 @@ use crate::host::arp_watch::{ArpWatch, Claim};
 use crate::host::tap::Mac;
 
 /// Interval between probes during a conflict.
-const ASKED_EVERY: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// A conflict is over once the other machine has not answered for this long.
 const OVER_AFTER: Duration = Duration::from_secs(10);
 /// Minimum interval between log messages about a conflict.
@@ -43,21 +43,21 @@ impl ConflictWatch {
 
 /// Another machine's claim to an address that is up here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Contest {
+pub(super) struct Conflict {
     by: Mac,
     heard: HolderTime,
-    asked: HolderTime,
+    probed: HolderTime,
 }
 
-impl Contest {
+impl Conflict {
     /// Records a claim received at `now`.
     pub fn heard(before: Option<Self>, by: Mac, now: HolderTime) -> Self {
-        Self { by, heard: now, asked: before.map_or(now, |before| before.asked) }
+        Self { by, heard: now, probed: before.map_or(now, |before| before.probed) }
     }
 
     /// When the next probe is due or the conflict times out.
     pub fn due(self) -> HolderTime {
-        (self.asked + ASKED_EVERY).min(self.heard + OVER_AFTER)
+        (self.probed + PROBE_INTERVAL).min(self.heard + OVER_AFTER)
     }
 }
 
@@ -73,7 +73,7 @@ impl Worker {
         }
         let mut claims = self.conflicts.socket.as_ref().map(|socket| socket.claims(PACKETS_MAX)).unwrap_or_default();
         let mut own = OwnMacs::new(&mut self.route);
-        claims.retain(|claim| self.conflicts.addresses.contains(&claim.ip) && !own.have(claim.claimant));
+        claims.retain(|claim| self.conflicts.addresses.contains(&claim.ip) && !own.contains(claim.claimant));
         claims.into_iter().for_each(|claim| self.record_conflict(claim));
     }
 
@@ -85,7 +85,7 @@ impl Worker {
                 && held.tap.as_ref().is_some_and(|tap| tap.is_own(claimant, from).is_ok_and(|is_own| !is_own))
         };
         let Some((place, held)) = self.held.iter_mut().find(|(_, held)| is_claimed(held)) else { return };
-        held.contest = Some(Contest::heard(held.contest, claimant, now));
+        held.conflict = Some(Conflict::heard(held.conflict, claimant, now));
         if held.conflict_noted.is_some_and(|noted| now.since(noted) < CONFLICT_NOTES_EVERY) {
             return;
         }
@@ -100,26 +100,26 @@ impl Worker {
     }
 
     /// Sends the probes that are due, and clears conflicts that have timed out.
-    pub fn follow_contests(&mut self) {
+    pub fn probe_conflicts(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
-            let Some(contest) = held.contest.filter(|contest| contest.due() <= now) else { continue };
-            let is_over = contest.heard + OVER_AFTER <= now || !matches!(held.phase, Phase::Up(_));
+            let Some(conflict) = held.conflict.filter(|conflict| conflict.due() <= now) else { continue };
+            let is_over = conflict.heard + OVER_AFTER <= now || !matches!(held.phase, Phase::Up(_));
             if !is_over {
                 // Link events report interface failures.
                 let _ = held.tap.as_ref().map(|tap| tap.probe());
             }
-            held.contest = (!is_over).then_some(Contest { asked: now, ..contest });
+            held.conflict = (!is_over).then_some(Conflict { probed: now, ..conflict });
         }
     }
 
     /// Reports the set of conflicts if it has changed.
-    pub fn tell_of_contests(&mut self) {
-        let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.contest?.by.to_string())));
+    pub fn report_conflicts(&mut self) {
+        let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.conflict?.by.to_string())));
         let contested: BTreeMap<IpAddr, String> = contested.collect();
         if contested != self.contested {
             self.contested.clone_from(&contested);
-            self.say(IpEvent::Contested(contested));
+            self.emit(IpEvent::Contested(contested));
         }
     }
 }
@@ -129,12 +129,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_is_asked_about_until_it_has_not_been_heard_for_a_while() {
+    fn a_conflict_is_probed_until_it_times_out() {
         let at = |s| HolderTime::default() + Duration::from_secs(s);
-        let first = Contest::heard(None, Mac([2; 6]), at(0));
+        let first = Conflict::heard(None, Mac([2; 6]), at(0));
         assert_eq!(first.due(), at(3));
-        let asked = Contest { asked: at(9), ..first };
-        assert_eq!(asked.due(), at(10), "then it is over");
-        assert_eq!(Contest::heard(Some(asked), Mac([2; 6]), at(9)).due(), at(12));
+        let probed = Conflict { probed: at(9), ..first };
+        assert_eq!(probed.due(), at(10), "then it is over");
+        assert_eq!(Conflict::heard(Some(probed), Mac([2; 6]), at(9)).due(), at(12));
     }
 }

@@ -40,7 +40,7 @@ fn a_retirement_before_the_lease_began_ends_the_session_at_once() {
 }
 
 #[test]
-fn a_keeper_that_is_to_end_waits_for_its_agent_to_stop_and_release() {
+fn shutdown_waits_for_the_agent_to_stop_and_release() {
     let (mut b, session) = Bench::leased();
     let (i, p) = two_up(&mut b, session);
     b.input(Input::Terminate);
@@ -60,7 +60,7 @@ fn a_keeper_that_is_to_end_waits_for_its_agent_to_stop_and_release() {
 }
 
 #[test]
-fn a_keeper_whose_node_is_no_member_any_more_stops_everything_and_ends() {
+fn a_removed_nodes_keeper_stops_everything_and_exits() {
     let (mut b, session) = Bench::leased();
     let (i, p) = two_up(&mut b, session);
     b.frame(ToKeeper::End { why: "removed".to_owned() });
@@ -76,7 +76,7 @@ fn a_keeper_whose_node_is_no_member_any_more_stops_everything_and_ends() {
 }
 
 #[test]
-fn a_keeper_without_an_agent_stops_everything_itself_and_ends() {
+fn shutdown_without_an_agent_stops_everything() {
     let (mut b, session) = Bench::leased();
     let (i, p) = two_up(&mut b, session);
     b.input(Input::AgentGone);
@@ -89,7 +89,7 @@ fn a_keeper_without_an_agent_stops_everything_itself_and_ends() {
 }
 
 #[test]
-fn an_agent_that_does_not_finish_is_not_waited_for_longer_than_promised() {
+fn shutdown_stops_waiting_for_the_agent_after_a_timeout() {
     let (mut b, session) = Bench::leased();
     let (i, p) = two_up(&mut b, session);
     b.input(Input::Terminate);
@@ -110,7 +110,7 @@ fn an_agent_that_does_not_finish_is_not_waited_for_longer_than_promised() {
 }
 
 #[test]
-fn an_agent_that_does_not_begin_with_hello_or_says_it_twice_is_sent_away() {
+fn an_invalid_handshake_disconnects_the_agent() {
     let mut b = Bench::attached();
     b.input(Input::AgentConnected);
     b.frame(ToKeeper::Alive);
@@ -139,7 +139,7 @@ fn stuck_and_detached(b: &mut Bench, session: SessionId) -> Place {
 }
 
 #[test]
-fn a_keeper_that_ends_alone_deletes_what_its_agent_could_not() {
+fn shutdown_retries_the_agents_failed_address_removal() {
     let (mut b, session) = Bench::leased();
     let i = stuck_and_detached(&mut b, session);
     b.input(Input::Terminate);
@@ -150,7 +150,7 @@ fn a_keeper_that_ends_alone_deletes_what_its_agent_could_not() {
 }
 
 #[test]
-fn an_agent_that_comes_back_while_its_keeper_ends_alone_keeps_it_from_nothing() {
+fn a_reconnecting_agent_does_not_block_the_shutdown() {
     let (mut b, session) = Bench::leased();
     let i = stuck_and_detached(&mut b, session);
     b.input(Input::Terminate);
@@ -163,7 +163,7 @@ fn an_agent_that_comes_back_while_its_keeper_ends_alone_keeps_it_from_nothing() 
 }
 
 #[test]
-fn a_lapsed_session_ends_although_its_agent_could_not_delete_an_address_and_is_gone() {
+fn lease_expiry_retries_the_agents_failed_address_removal() {
     let (mut b, session) = Bench::leased();
     let i = stuck_and_detached(&mut b, session);
     b.run(30_000);

@@ -10,13 +10,13 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use nix::sys::signalfd::SignalFd;
 
 use super::addresses::Addresses;
-use super::agent_end::{AgentEnd, Lost};
-use super::apart::Apart;
-use super::attend::{Portion, Shown};
+use super::agent_socket::{AgentSocket, Lost};
+use super::dispatch::{Batch, ServiceStatus};
 use super::leashes::Leashes;
 use super::links::Links;
 use super::lock::Lock;
-use super::storage_jobs::{StorageJobs, Stored};
+use super::partitions::PartitionDetector;
+use super::storage_jobs::{StorageJobs, StorageUpdate};
 use super::storages::StorageOutcome;
 use super::upgrade::Upgrade;
 use super::watchdog::Watchdog;
@@ -37,7 +37,7 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 const WATCH_MARGIN: Duration = Duration::from_millis(150);
 
 /// Interval between checks that the socket file still exists.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The owner of a polled descriptor, encoded in its epoll key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Source {
 }
 
 /// The components that act on the node, and the lock that excludes other keepers.
-pub(super) struct Hands {
+pub(super) struct Components {
     pub lock: Lock,
     /// Whether leashes have real-time scheduling.
     pub are_leashes_fifo: bool,
@@ -109,33 +109,33 @@ pub(super) struct Daemon {
     pub(super) upgrade: Upgrade,
     poll: Epoll,
     pub(super) signals: SignalFd,
-    pub(super) agent: AgentEnd,
+    pub(super) agent: AgentSocket,
     pub(super) addresses: Addresses,
     pub(super) leashes: Leashes,
     /// The leashes of programs that need no lease.
     pub(super) unleased: Leashes,
     pub(super) storages: StorageJobs,
     pub(super) links: Links,
-    pub(super) apart: Apart,
-    pub(super) shown: Shown,
+    pub(super) partitions: PartitionDetector,
+    pub(super) service_status: ServiceStatus,
     pub(super) watchdog: Watchdog,
     /// Whether this node only votes.
     pub(super) is_witness: bool,
     /// Whether the guard currently has a lease.
     leased: bool,
     /// Sources that their last batch did not drain.
-    left: Vec<Source>,
+    backlog: Vec<Source>,
     /// Inputs produced by effects. They are handled before new events.
     pub(super) inputs: VecDeque<Input>,
     bind_at: Option<HolderTime>,
     /// The clock skew last reported to the core.
     skew_ppm: Option<i32>,
     /// When to check the socket file next.
-    look_at: HolderTime,
+    socket_check_at: HolderTime,
     /// When to log dropped datagrams next.
     drops_at: HolderTime,
     /// The last reported failure to recreate the socket file.
-    nameless: Option<String>,
+    socket_error: Option<String>,
     done: bool,
 }
 
@@ -144,12 +144,12 @@ impl Daemon {
         core: Core,
         clock: Arc<Clock>,
         signals: SignalFd,
-        agent: AgentEnd,
-        hands: Hands,
-        shown: Shown,
+        agent: AgentSocket,
+        components: Components,
+        service_status: ServiceStatus,
     ) -> Result<Self, KeeperError> {
         let poll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(system("create an epoll instance"))?;
-        let Hands { lock, are_leashes_fifo, addresses, leashes, unleased, storages } = hands;
+        let Components { lock, are_leashes_fifo, addresses, leashes, unleased, storages } = components;
         let (links, inputs) = (Links::default(), VecDeque::new());
         let daemon = Self {
             core,
@@ -165,18 +165,18 @@ impl Daemon {
             unleased,
             storages,
             links,
-            apart: Apart::default(),
-            shown,
+            partitions: PartitionDetector::default(),
+            service_status,
             watchdog: Watchdog::default(),
             is_witness: false,
             leased: false,
-            left: Vec::new(),
+            backlog: Vec::new(),
             inputs,
             bind_at: None,
             skew_ppm: None,
-            look_at: HolderTime::default(),
+            socket_check_at: HolderTime::default(),
             drops_at: HolderTime::default(),
-            nameless: None,
+            socket_error: None,
             done: false,
         };
         daemon.watch(&daemon.signals, Source::Signals)?;
@@ -199,24 +199,24 @@ impl Daemon {
     /// Runs until the core emits [`Effect::Exit`].
     pub(super) fn run(mut self) -> Result<(), KeeperError> {
         let mut ready = [EpollEvent::empty(); READY_MAX];
-        self.mind_watchdog();
-        self.shown.ready();
+        self.poll_watchdog();
+        self.service_status.ready();
         while !self.done {
-            let count = match self.poll.wait(&mut ready, self.timeout(self.shown.turn_within())) {
+            let count = match self.poll.wait(&mut ready, self.timeout(self.service_status.turn_within())) {
                 Ok(count) => count,
                 Err(Errno::EINTR) => 0,
                 Err(why) => return Err(KeeperError::System { what: "wait for events", why }),
             };
-            self.take_turn(&ready[..count]);
-            self.mind_watchdog();
-            self.take(Input::Tick);
+            self.handle_ready(&ready[..count]);
+            self.poll_watchdog();
+            self.handle_input(Input::Tick);
             self.bind_again();
-            self.mind_skew();
-            self.mind_socket();
-            self.mind_drops();
-            self.mind_apart();
-            self.mind_upgrade();
-            self.shown.turned(self.leased, self.leashes.count() + self.unleased.count());
+            self.check_skew();
+            self.check_socket();
+            self.log_drops();
+            self.check_partitions();
+            self.advance_upgrade();
+            self.service_status.turned(self.leased, self.leashes.count() + self.unleased.count());
         }
         self.leashes.finish_output();
         self.unleased.finish_output();
@@ -226,16 +226,16 @@ impl Daemon {
 
     /// Handles datagrams first and again after every batch of other events. Lease traffic therefore waits for at most
     /// one batch, regardless of load.
-    fn take_turn(&mut self, ready: &[EpollEvent]) {
-        self.hear_links();
+    fn handle_ready(&mut self, ready: &[EpollEvent]) {
+        self.receive_datagrams();
         let ready = ready.iter().map(|event| (Source::of(event.data()), event.events()));
         let others = ready.filter(|(source, _)| !matches!(source, Source::Link(_)));
-        let left = std::mem::take(&mut self.left).into_iter().map(|source| (source, EpollFlags::EPOLLIN));
-        for (source, flags) in left.chain(others).collect::<Vec<_>>() {
-            if self.attend(source, flags) == Portion::Full && !self.left.contains(&source) {
-                self.left.push(source);
+        let backlog = std::mem::take(&mut self.backlog).into_iter().map(|source| (source, EpollFlags::EPOLLIN));
+        for (source, flags) in backlog.chain(others).collect::<Vec<_>>() {
+            if self.dispatch(source, flags) == Batch::Full && !self.backlog.contains(&source) {
+                self.backlog.push(source);
             }
-            self.hear_links();
+            self.receive_datagrams();
         }
     }
 
@@ -249,19 +249,19 @@ impl Daemon {
     }
 
     /// Schedules a read of agent frames that a pause may have left buffered.
-    pub(super) fn hear_agent_again(&mut self) {
-        if !self.left.contains(&Source::Agent) {
-            self.left.push(Source::Agent);
+    pub(super) fn resume_agent_reads(&mut self) {
+        if !self.backlog.contains(&Source::Agent) {
+            self.backlog.push(Source::Agent);
         }
     }
 
     /// Whether any source still has buffered events.
-    pub(super) fn has_left(&self) -> bool {
-        !self.left.is_empty()
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
     fn timeout(&self, at_most: Duration) -> EpollTimeout {
-        if !self.inputs.is_empty() || !self.left.is_empty() {
+        if !self.inputs.is_empty() || !self.backlog.is_empty() {
             return EpollTimeout::ZERO;
         }
         let wake = self.core.next_wake(now(&self.clock)).min(at_most);
@@ -273,7 +273,7 @@ impl Daemon {
 
     /// Passes an input to the core, with a time read after its receipt (rule 3), and executes the effects. Repeats this
     /// for any inputs that they produce.
-    pub(super) fn take(&mut self, input: Input) {
+    pub(super) fn handle_input(&mut self, input: Input) {
         self.inputs.push_back(input);
         while let Some(input) = self.inputs.pop_front() {
             for effect in self.core.handle(now(&self.clock), input) {
@@ -285,8 +285,8 @@ impl Daemon {
     pub(super) fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Send { to, message } => self.links.send(to, &message),
-            Effect::Tell(word) => {
-                let told = self.agent.tell(&word);
+            Effect::Tell(message) => {
+                let told = self.agent.tell(&message);
                 self.after_agent(told);
             }
             Effect::Log { text } => tracing::info!("{text}"),
@@ -297,7 +297,7 @@ impl Daemon {
             }
             Effect::Configure(configuration) => {
                 self.addresses.watch(configuration.devices.clone());
-                self.apart.configure(configuration.profile.ttl().duration());
+                self.partitions.configure(configuration.profile.ttl().duration());
                 if self.links.configure(*configuration) {
                     self.bind();
                 }
@@ -356,18 +356,18 @@ impl Daemon {
 
     /// Handles a message from the storage thread. A helper joins the poll set before it starts, so that its result
     /// cannot be missed.
-    pub(super) fn take_stored(&mut self, stored: Stored) {
-        match stored {
-            Stored::Prepared { number, process } => {
+    pub(super) fn handle_storage_update(&mut self, update: StorageUpdate) {
+        match update {
+            StorageUpdate::Prepared { number, process } => {
                 let watched = self.watch(&process, Source::Storage(number)).map_err(|e| e.to_string());
-                self.storages.go(number, watched.map(|()| process));
+                self.storages.begin(number, watched.map(|()| process));
             }
-            Stored::Settled(StorageOutcome { place, event, note }) => {
+            StorageUpdate::Finished(StorageOutcome { place, event, note }) => {
                 if let Some(text) = note {
-                    self.take(Input::Note { package: Some(place.package.clone()), text });
+                    self.handle_input(Input::Note { package: Some(place.package.clone()), text });
                 }
                 if let Some(event) = event {
-                    self.take(Input::Storage { place, event });
+                    self.handle_input(Input::Storage { place, event });
                 }
             }
         }
@@ -376,7 +376,7 @@ impl Daemon {
     /// Reports lost mounts to the core.
     pub(super) fn mounts_changed(&mut self) {
         while let Some((place, why)) = self.storages.next_loss() {
-            self.take(Input::Storage { place, event: StorageEvent::Lost { why } });
+            self.handle_input(Input::Storage { place, event: StorageEvent::Lost { why } });
         }
     }
 
@@ -459,14 +459,14 @@ impl Daemon {
 }
 
 impl Daemon {
-    fn mind_watchdog(&mut self) {
+    fn poll_watchdog(&mut self) {
         while let Some(event) = self.watchdog.next_event() {
-            self.take(Input::Watchdog(event));
+            self.handle_input(Input::Watchdog(event));
         }
     }
 
     /// Reports changes in clock skew to the core (rule 2).
-    fn mind_skew(&mut self) {
+    fn check_skew(&mut self) {
         let ppm = self.clock.skewed().map(|part| (part * 1e6) as i32);
         if ppm != self.skew_ppm {
             self.skew_ppm = ppm;
@@ -478,20 +478,20 @@ impl Daemon {
 impl Daemon {
     /// Once a second, checks the shared port and the output processes, and recreates the agent's socket if it was
     /// removed from the run directory.
-    fn mind_socket(&mut self) {
+    fn check_socket(&mut self) {
         let now = self.clock.now().holder;
-        if now < self.look_at {
+        if now < self.socket_check_at {
             return;
         }
-        self.look_at = now + LOOK_EVERY;
+        self.socket_check_at = now + SOCKET_CHECK_INTERVAL;
         if self.links.is_cut_off() {
             tracing::warn!("this node's directory was deleted or taken over by another process; the keeper is exiting");
-            return self.take(Input::Terminate);
+            return self.handle_input(Input::Terminate);
         }
-        self.leashes.mind_output();
-        self.unleased.mind_output();
+        self.leashes.check_output();
+        self.unleased.check_output();
         let path = self.agent.path().display().to_string();
-        let lost = match self.agent.keep_name() {
+        let lost = match self.agent.rebind_if_removed() {
             // Also clears an earlier error, because the file may have been renamed back.
             Ok(false) => None,
             // Closing the old listener removed it from the poll set.
@@ -504,31 +504,31 @@ impl Daemon {
             },
             Err(why) => Some(why.to_string()),
         };
-        if lost.is_some() && lost != self.nameless {
+        if lost.is_some() && lost != self.socket_error {
             let why = lost.as_deref().unwrap_or_default();
             self.note(format!(
                 "{path} was removed and cannot be recreated: {why}; retrying every second. A connected agent is \
                  unaffected, but a new one cannot connect"
             ));
         }
-        self.nameless = lost;
+        self.socket_error = lost;
     }
 
     /// Logs dropped datagrams, at most one line per interval.
-    fn mind_drops(&mut self) {
+    fn log_drops(&mut self) {
         let now = self.clock.now().holder;
         if now < self.drops_at {
             return;
         }
         self.drops_at = now + DROPS_EVERY;
-        if let Some(line) = self.links.drops_to_tell() {
+        if let Some(line) = self.links.take_drop_report() {
             tracing::warn!("{line}");
         }
     }
 
-    pub(super) fn mind_apart(&mut self) {
+    pub(super) fn check_partitions(&mut self) {
         if self.links.count() > 1
-            && let Some(apart) = self.apart.news(self.clock.now().holder)
+            && let Some(apart) = self.partitions.take_changes(self.clock.now().holder)
         {
             self.inputs.push_back(Input::Apart(apart));
         }
