@@ -24,11 +24,11 @@ fn put(tree: &mut Tree, key: &str, value: &[u8], index: u64, request: Option<Req
 }
 
 /// Fills a tree, and keeps one key in `keep_every`. Returns the accounted and the allocated bytes per item.
-fn filled(name: fn(u64) -> String, value_bytes: usize, left: u64) -> (u64, u64) {
+fn filled(name: fn(u64) -> String, value_bytes: usize, keep_every: u64) -> (u64, u64) {
     let before = in_use();
     let (mut tree, value) = (Tree::default(), vec![b'x'; value_bytes]);
     (1..=ITEMS).for_each(|n| put(&mut tree, &name(n), &value, n, None));
-    for n in (1..=ITEMS).filter(|n| n % left != 0) {
+    for n in (1..=ITEMS).filter(|n| n % keep_every != 0) {
         let then = vec![Change::Delete { key: Key::new(&name(n)).unwrap() }];
         tree.carry_out(&Txn { then, ..Txn::default() }, LogIndex(n)).unwrap();
     }
@@ -38,12 +38,12 @@ fn filled(name: fn(u64) -> String, value_bytes: usize, left: u64) -> (u64, u64) 
 
 /// This must be the only test in the binary, because allocations by concurrent tests would be counted.
 #[test]
-fn what_is_counted_of_a_tree_and_its_requests_is_at_least_what_they_take() {
+fn memory_accounting_covers_actual_allocations() {
     println!("keys       left  value  counted/item  taken/item");
     let risen: fn(u64) -> String = |n| format!("{n:07}");
     let fallen: fn(u64) -> String = |n| format!("{:07}", ITEMS - n);
     let anywhere: fn(u64) -> String = |n| format!("{:016x}", scattered(n));
-    for (order, name, left) in [
+    for (order, name, keep_every) in [
         ("rising", risen, 1),
         ("falling", fallen, 1),
         ("scattered", anywhere, 1),
@@ -51,8 +51,8 @@ fn what_is_counted_of_a_tree_and_its_requests_is_at_least_what_they_take() {
         ("falling", fallen, 2),
     ] {
         for value_bytes in [0, 1, 9, 64, 256] {
-            let (counted, taken) = filled(name, value_bytes, left);
-            println!("{order:<10}  1/{left} {value_bytes:>6}  {counted:>12}  {taken:>10}");
+            let (counted, taken) = filled(name, value_bytes, keep_every);
+            println!("{order:<10}  1/{keep_every} {value_bytes:>6}  {counted:>12}  {taken:>10}");
             assert!(taken <= counted, "{order}, {value_bytes}: {taken} bytes are taken, {counted} counted");
             assert!(counted - taken < ITEM_COST_BYTES, "{order}, {value_bytes}: the cost is far too high");
         }

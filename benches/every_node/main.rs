@@ -5,8 +5,8 @@
 //!
 //! `proxy` has HAProxy's configuration and the package, and `fault` injects the faults.
 
+mod fault;
 mod proxy;
-mod trouble;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ use pkgctl::lab::demo::cluster::{DemoCluster, WHOLE_WITHIN};
 use pkgctl::lab::verdict::{FaultWindow, Verdict, judge};
 use pkgctl::lab::{Moment, Observer, PROBE_EVERY, floating_address, wait_until};
 
+use crate::fault::Fault;
 use crate::proxy::Backends;
-use crate::trouble::Trouble;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// Each client opens a connection and sends a request every 5 ms.
@@ -70,14 +70,12 @@ fn measure(runs: u32) -> Result<()> {
     NODES[..2].iter().try_for_each(|node| backends.put(node))?;
     cluster.define(&proxy::package(cluster.lab.scratch())?)?;
     let mut rows = Vec::new();
-    for trouble in Trouble::ALL {
+    for fault in Fault::ALL {
         let mut all = Vec::new();
         for _ in 0..runs {
-            all.push(
-                once(&cluster, &mut backends, trouble).with_context(|| format!("during '{}'", trouble.sentence()))?,
-            );
+            all.push(once(&cluster, &mut backends, fault).with_context(|| format!("during '{}'", fault.sentence()))?);
         }
-        rows.push(row(trouble, &all));
+        rows.push(row(fault, &all));
         eprintln!("{}", rows.last().map(|row| row.join("  ")).unwrap_or_default());
     }
     println!();
@@ -89,7 +87,7 @@ fn measure(runs: u32) -> Result<()> {
 }
 
 /// The effect of a fault on the clients.
-struct Noticed {
+struct Impact {
     /// The longest time without an answer, to a resolution of [`WATCHED_EVERY`].
     outage: Duration,
     /// The number of failed requests, out of `sent`.
@@ -98,13 +96,13 @@ struct Noticed {
 }
 
 /// Injects a fault under load, and undoes it.
-fn once(cluster: &DemoCluster, backends: &mut Backends, trouble: Trouble) -> Result<Noticed> {
+fn once(cluster: &DemoCluster, backends: &mut Backends, fault: Fault) -> Result<Impact> {
     let nodes = &NODES[..2];
-    let well = || {
+    let healthy = || {
         let view = cluster.view().ok()?;
         (view["state"] == "running" && cluster.well_nodes(&view).len() == nodes.len()).then_some(())
     };
-    wait_until(WHOLE_WITHIN, well).context("HAProxy is not well on both nodes")?;
+    wait_until(WHOLE_WITHIN, healthy).context("HAProxy is not well on both nodes")?;
     let (owner, ..) = cluster.owner()?;
     let other = nodes.iter().find(|node| **node != owner).context("no other node")?;
     let from = Moment::now();
@@ -113,33 +111,33 @@ fn once(cluster: &DemoCluster, backends: &mut Backends, trouble: Trouble) -> Res
     let clients = (0..CLIENTS).map(|_| Observer::start(&cluster.lab, address)).collect::<Result<Vec<_>, _>>()?;
     watch.wait_for_answer(from, WHOLE_WITHIN, |_| true).context("HAProxy does not answer")?;
     let from = Moment::now();
-    let at = trouble::inject(cluster, backends, trouble, &owner, other)?;
+    let at = fault::inject(cluster, backends, fault, &owner, other)?;
     let answer = watch.wait_for_answer(at, WHOLE_WITHIN, |reply| reply.node == *other);
     let answer = answer.context("the other node does not answer")?;
     watch.wait_for_answer(answer.ended.after(AFTERMATH), WHOLE_WITHIN, |_| true).context("it stopped answering")?;
     let to = Moment::now();
     let watched = watch.finish();
     let probes: Vec<_> = clients.into_iter().map(Observer::finish).collect();
-    trouble::undo(cluster, backends, trouble, &owner)?;
+    fault::undo(cluster, backends, fault, &owner)?;
     let window = FaultWindow { at: from, owner, from, to };
     let Verdict { outage, healed, .. } = judge(&window, &watched, &[], WATCHED_EVERY);
     ensure!(healed, "requests fail although it is well");
     let verdicts: Vec<Verdict> = probes.iter().map(|probes| judge(&window, probes, &[], PROBE_EVERY)).collect();
     let failed = verdicts.iter().map(|verdict| verdict.failed).sum();
-    Ok(Noticed { outage, failed, sent: failed + verdicts.iter().map(|verdict| verdict.answered).sum::<usize>() })
+    Ok(Impact { outage, failed, sent: failed + verdicts.iter().map(|verdict| verdict.answered).sum::<usize>() })
 }
 
-fn row(trouble: Trouble, all: &[Noticed]) -> Vec<String> {
-    let mut failed: Vec<usize> = all.iter().map(|noticed| noticed.failed).collect();
-    let mut away: Vec<f64> = all.iter().map(|noticed| noticed.outage.as_secs_f64() * 1000.0).collect();
+fn row(fault: Fault, all: &[Impact]) -> Vec<String> {
+    let mut failed: Vec<usize> = all.iter().map(|impact| impact.failed).collect();
+    let mut outages_ms: Vec<f64> = all.iter().map(|impact| impact.outage.as_secs_f64() * 1000.0).collect();
     failed.sort_unstable();
-    away.sort_by(f64::total_cmp);
-    let sent = all.iter().map(|noticed| noticed.sent).max().unwrap_or_default();
+    outages_ms.sort_by(f64::total_cmp);
+    let sent = all.iter().map(|impact| impact.sent).max().unwrap_or_default();
     vec![
-        trouble.sentence().to_owned(),
+        fault.sentence().to_owned(),
         format!("{} to {}", failed.first().unwrap_or(&0), failed.last().unwrap_or(&0)),
         sent.to_string(),
-        format!("{:.0}", away.get(away.len() / 2).copied().unwrap_or_default()),
-        format!("{:.0}", away.last().copied().unwrap_or_default()),
+        format!("{:.0}", outages_ms.get(outages_ms.len() / 2).copied().unwrap_or_default()),
+        format!("{:.0}", outages_ms.last().copied().unwrap_or_default()),
     ]
 }

@@ -42,52 +42,52 @@ pub fn package(scratch: &Path) -> Result<String> {
 /// HAProxy's backends by node. They survive restarts of HAProxy.
 pub struct Backends {
     scratch: PathBuf,
-    there: BTreeMap<String, Backend>,
+    running: BTreeMap<String, Backend>,
 }
 
 impl Backends {
     pub fn new(scratch: &Path) -> Self {
-        Self { scratch: scratch.to_owned(), there: BTreeMap::new() }
+        Self { scratch: scratch.to_owned(), running: BTreeMap::new() }
     }
 
     /// Starts a node's backend unless it is running.
     pub fn put(&mut self, node: &str) -> Result<()> {
-        if !self.there.contains_key(node) {
+        if !self.running.contains_key(node) {
             let backend = Backend::listen(self.scratch.join(format!("{node}.app")))?;
-            self.there.insert(node.to_owned(), backend);
+            self.running.insert(node.to_owned(), backend);
         }
         Ok(())
     }
 
     pub fn take(&mut self, node: &str) {
-        self.there.remove(node);
+        self.running.remove(node);
     }
 }
 
 /// Accepts connections, which is all that HAProxy's check requires.
 struct Backend {
     path: PathBuf,
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Backend {
     fn listen(path: PathBuf) -> Result<Self> {
         let listener = UnixListener::bind(&path).with_context(|| format!("cannot listen on {}", path.display()))?;
-        let over = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(&over);
+        let stop = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             while !seen.load(Ordering::Relaxed) {
                 drop(listener.accept());
             }
         });
-        Ok(Self { path, over, thread: Some(thread) })
+        Ok(Self { path, stop, thread: Some(thread) })
     }
 }
 
 impl Drop for Backend {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         drop(UnixStream::connect(&self.path));
         let _ = fs::remove_file(&self.path);
         if let Some(thread) = self.thread.take() {

@@ -9,35 +9,35 @@ use pkgctl::host::sched::only_when_idle;
 
 /// One spinning thread per core, at idle priority. The threads exit when this value is dropped.
 pub struct Awake {
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Awake {
     pub fn keep() -> Self {
-        let over = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let spin = |over: Arc<AtomicBool>| {
+        let spin = |stop: Arc<AtomicBool>| {
             // At normal priority, the thread would compete with the cluster.
-            while only_when_idle().is_ok() && !over.load(Ordering::Relaxed) {
+            while only_when_idle().is_ok() && !stop.load(Ordering::Relaxed) {
                 (0..10_000).for_each(|_| std::hint::spin_loop());
             }
         };
         let threads = (0..cores)
             .map(|_| {
                 thread::spawn({
-                    let over = Arc::clone(&over);
-                    move || spin(over)
+                    let stop = Arc::clone(&stop);
+                    move || spin(stop)
                 })
             })
             .collect();
-        Self { over, threads }
+        Self { stop, threads }
     }
 }
 
 impl Drop for Awake {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }

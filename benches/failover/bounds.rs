@@ -3,9 +3,9 @@
 use pkgctl::engine::Profile;
 use pkgctl::lab::demo::fault::Fault;
 
-use crate::figures::median;
 use crate::report::Series;
 use crate::run::ms;
+use crate::statistics::median;
 
 /// Added to the lease for agreement, start and first answer.
 const FAILOVER_MS: f64 = 200.0;
@@ -36,8 +36,8 @@ pub fn bound(series: &Series) -> Bound {
             Bound::Outage(ttl + FAILOVER_MS)
         }
         Fault::LinkCutIn => Bound::Outage(1.25 * ttl + FAILOVER_MS),
-        Fault::ProgramKill => Bound::Outage(HANDLING_MS + series.own.start),
-        Fault::Move | Fault::Stop => Bound::Outage(HANDLING_MS + series.own.start + series.own.stop),
+        Fault::ProgramKill => Bound::Outage(HANDLING_MS + series.program.start),
+        Fault::Move | Fault::Stop => Bound::Outage(HANDLING_MS + series.program.start + series.program.stop),
         Fault::MoveAddress => Bound::Outage(ADDRESS_MS),
         Fault::QuorumLoss => Bound::Outage(RESTART_MS),
         Fault::LeaderKill | Fault::AgentKill => Bound::Undisturbed,

@@ -13,12 +13,12 @@
 
 mod awake;
 mod bounds;
-mod figures;
 mod keepalived;
 mod load;
-mod own;
+mod program_times;
 mod report;
 mod run;
+mod statistics;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -112,7 +112,8 @@ fn build(profile: Profile) -> Result<DemoCluster> {
 }
 
 fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], runs: u32) -> Result<Vec<Series>> {
-    let own = own::measure(env!("CARGO_BIN_EXE_pkgctl").as_ref()).context("cannot time the program by itself")?;
+    let program =
+        program_times::measure(env!("CARGO_BIN_EXE_pkgctl").as_ref()).context("cannot time the program by itself")?;
     let scheduling = cluster.scheduling()?;
     let _awake = Awake::keep();
     let mut all = Vec::new();
@@ -123,7 +124,7 @@ fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], runs: u32) 
             eprintln!("{} {} {number}/{runs}: {}", profile.word(), fault.word(), run.line());
             done.push(run);
         }
-        all.push(Series { profile, scheduling: scheduling.clone(), fault: *fault, own, runs: done });
+        all.push(Series { profile, scheduling: scheduling.clone(), fault: *fault, program, runs: done });
     }
     Ok(all)
 }

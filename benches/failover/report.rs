@@ -6,16 +6,16 @@ use pkgctl::lab::demo::fault::Fault;
 use serde_json::{Map, Value, json};
 
 use crate::bounds::{self, Bound};
-use crate::figures::{median, range};
-use crate::own::Own;
+use crate::program_times::ProgramTimes;
 use crate::run::{PHASES, Run, ms};
+use crate::statistics::{median, range};
 
 /// All runs of one fault under one profile.
 pub struct Series {
     pub profile: Profile,
     pub scheduling: String,
     pub fault: Fault,
-    pub own: Own,
+    pub program: ProgramTimes,
     pub runs: Vec<Run>,
 }
 
@@ -52,7 +52,8 @@ pub fn tables(all: &[Series], check: bool) -> usize {
     println!(
         "\nOutages in ms; phases are medians of the ms since the fault, by the cluster's own ledger, ANSWERING by the \
          client.\nOwn stall: the longest this machine kept the observer in any run. The program by itself: {}.",
-        all.first().map_or_else(String::new, |s| format!("start {:.1} ms, stop {:.1} ms", s.own.start, s.own.stop))
+        all.first()
+            .map_or_else(String::new, |s| format!("start {:.1} ms, stop {:.1} ms", s.program.start, s.program.stop))
     );
     let mut count = 0;
     for series in all {
@@ -118,8 +119,8 @@ fn one(series: &Series) -> Value {
         "double_activity_ms": series.worst(|run| ms(run.outcome.verdict.double_activity)),
         "failed_probes": series.failed(),
         "own_stall_ms": series.worst(|run| ms(run.outcome.verdict.stall)),
-        "program_start_ms": series.own.start,
-        "program_stop_ms": series.own.stop,
+        "program_start_ms": series.program.start,
+        "program_stop_ms": series.program.stop,
         "missed": bounds::missed(series),
     })
 }

@@ -61,7 +61,7 @@ async fn write(target: Target, at: SocketAddr, open: Option<Connection>) -> Resu
         Some(connection) => connection,
         None => Connection::open(at).await?,
     };
-    let (status, _) = connection.ask(at, target.ask(Op::Put, "bench/gap", b"v")).await?;
+    let (status, _) = connection.send(at, target.request(Op::Put, "bench/gap", b"v")).await?;
     anyhow::ensure!(status == 200, "{status}");
     Ok(connection)
 }

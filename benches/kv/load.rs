@@ -12,7 +12,7 @@ use pkgctl::lab::Moment;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use crate::target::{Ask, Op, Target};
+use crate::target::{Op, Request, Target};
 
 pub const VALUE_BYTES: usize = 256;
 /// Keys that the clients of one measurement share.
@@ -93,7 +93,7 @@ async fn client(spec: Spec, number: u64, mut connection: Connection, begun: Mome
         };
         turn += step;
         let asked = Moment::now();
-        let (status, body) = connection.ask(spec.at, spec.target.ask(spec.op, &key, &value)).await?;
+        let (status, body) = connection.send(spec.at, spec.target.request(spec.op, &key, &value)).await?;
         // A read of a key that was never written is not a failure.
         if status != 200 && !(status == 404 && spec.op != Op::Put) {
             bail!("{} answered {status}: {}", spec.at, String::from_utf8_lossy(&body));
@@ -114,12 +114,12 @@ impl Connection {
     }
 
     /// Sends a request, and returns the status and body of the response.
-    pub async fn ask(&mut self, at: SocketAddr, ask: Ask) -> Result<(u16, Bytes)> {
+    pub async fn send(&mut self, at: SocketAddr, request: Request) -> Result<(u16, Bytes)> {
         let request = hyper::Request::builder()
-            .method(ask.method)
-            .uri(ask.path)
+            .method(request.method)
+            .uri(request.path)
             .header("host", at.to_string())
-            .body(Full::new(Bytes::from(ask.body)))?;
+            .body(Full::new(Bytes::from(request.body)))?;
         self.0.ready().await?;
         let answer = self.0.send_request(request).await?;
         let status = answer.status().as_u16();

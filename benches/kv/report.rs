@@ -98,7 +98,7 @@ impl Point {
 }
 
 /// Formats whole milliseconds, or a dash if nothing was measured.
-fn whole(ms: f64) -> String {
+fn format_ms(ms: f64) -> String {
     if ms.is_nan() { "-".to_owned() } else { format!("{ms:.0}") }
 }
 
@@ -138,8 +138,8 @@ impl Report {
                     mib(full.figures.rss),
                     mib(full.figures.disk),
                     full.written_per_write.map_or("-".to_owned(), |bytes| bytes.to_string()),
-                    whole(median(self.gaps_of(idle.target))),
-                    whole(self.gaps_of(idle.target).into_iter().fold(f64::NAN, f64::max)),
+                    format_ms(median(self.gaps_of(idle.target))),
+                    format_ms(self.gaps_of(idle.target).into_iter().fold(f64::NAN, f64::max)),
                 ]
             })
             .collect();

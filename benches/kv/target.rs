@@ -37,7 +37,7 @@ impl Op {
     }
 }
 
-pub struct Ask {
+pub struct Request {
     pub method: &'static str,
     pub path: String,
     pub body: Vec<u8>,
@@ -62,9 +62,9 @@ impl Target {
     }
 
     /// The request for one operation.
-    pub fn ask(self, op: Op, key: &str, value: &[u8]) -> Ask {
+    pub fn request(self, op: Op, key: &str, value: &[u8]) -> Request {
         match (self, op) {
-            (Target::Pkgctl, Op::Put) => Ask { method: "PUT", path: format!("/v1/kv/{key}"), body: value.to_vec() },
+            (Target::Pkgctl, Op::Put) => Request { method: "PUT", path: format!("/v1/kv/{key}"), body: value.to_vec() },
             (Target::Pkgctl, Op::Get) => get(format!("/v1/kv/{key}?level=consistent")),
             (Target::Pkgctl, Op::GetStale) => get(format!("/v1/kv/{key}?level=stale")),
             (Target::Etcd, Op::Put) => {
@@ -79,10 +79,10 @@ impl Target {
     }
 }
 
-fn get(path: String) -> Ask {
-    Ask { method: "GET", path, body: Vec::new() }
+fn get(path: String) -> Request {
+    Request { method: "GET", path, body: Vec::new() }
 }
 
-fn post(path: &str, body: &serde_json::Value) -> Ask {
-    Ask { method: "POST", path: path.to_owned(), body: body.to_string().into_bytes() }
+fn post(path: &str, body: &serde_json::Value) -> Request {
+    Request { method: "POST", path: path.to_owned(), body: body.to_string().into_bytes() }
 }

@@ -26,7 +26,7 @@ const KILL_AFTER: Duration = Duration::from_secs(1);
 pub struct Testbed {
     lab: Lab,
     binary: PathBuf,
-    own: PathBuf,
+    bench_binary: PathBuf,
 }
 
 /// Runs etcd and the agent. Each is restarted if it exits.
@@ -56,7 +56,7 @@ impl Testbed {
         }
         let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
         let spec = LabSpec::new(binary.clone(), &NODES).command(command).powered_off();
-        let testbed = Self { lab: Lab::build(spec)?, binary, own: std::env::current_exe()? };
+        let testbed = Self { lab: Lab::build(spec)?, binary, bench_binary: std::env::current_exe()? };
         for node in NODES {
             let place = testbed.lab.place(node);
             let dir = place.disk.join("etc/pkgctl");
@@ -71,20 +71,20 @@ impl Testbed {
 
     fn form(&self) -> Result<()> {
         for node in NODES {
-            let up = wait_until(PATIENCE, || self.verb(node, &["status"]).ok());
+            let up = wait_until(PATIENCE, || self.ctl(node, &["status"]).ok());
             up.with_context(|| format!("the agent of {node} does not answer: {}", self.lab.console(node)))?;
         }
-        self.verb(NODES[0], &["cluster", "init"])?;
+        self.ctl(NODES[0], &["cluster", "init"])?;
         for node in &NODES[1..] {
-            let token = self.verb(NODES[0], &["cluster", "token"])?;
-            self.verb(node, &["cluster", "join", token.lines().next().unwrap_or_default()])?;
+            let token = self.ctl(NODES[0], &["cluster", "token"])?;
+            self.ctl(node, &["cluster", "join", token.lines().next().unwrap_or_default()])?;
         }
         wait_until(PATIENCE, || self.leader(Target::Etcd).ok()).context("etcd has no leader")?;
         wait_until(PATIENCE, || self.leader(Target::Pkgctl).ok()).context("pkgctl has no leader")?;
         Ok(())
     }
 
-    fn verb(&self, node: &str, words: &[&str]) -> Result<String> {
+    fn ctl(&self, node: &str, words: &[&str]) -> Result<String> {
         let (binary, disk) = (self.binary.display().to_string(), self.lab.place(node).disk.display().to_string());
         let argv: Vec<&str> = [binary.as_str(), "--root", &disk].into_iter().chain(words.iter().copied()).collect();
         let output = self.lab.run_in(node, &argv, PATIENCE)?;
@@ -102,7 +102,7 @@ impl Testbed {
     fn leader_now(&self, target: Target) -> Result<String> {
         match target {
             Target::Pkgctl => {
-                let status: Value = serde_json::from_str(self.verb(NODES[0], &["status", "--json"])?.trim())?;
+                let status: Value = serde_json::from_str(self.ctl(NODES[0], &["status", "--json"])?.trim())?;
                 let leader = status["cluster"]["leader"].as_str().context("no leader is known")?;
                 Ok(leader.to_owned())
             }
@@ -129,9 +129,9 @@ impl Testbed {
         (self.lab.address(node), target.port()).into()
     }
 
-    fn itself(&self, flag: &str, spec: &impl serde::Serialize, within: Duration) -> Result<String> {
-        let (own, spec) = (self.own.display().to_string(), serde_json::to_string(spec)?);
-        let output = self.lab.run_in(CLIENT, &[&own, flag, &spec], within)?;
+    fn run_load_process(&self, flag: &str, spec: &impl serde::Serialize, within: Duration) -> Result<String> {
+        let (bench_binary, spec) = (self.bench_binary.display().to_string(), serde_json::to_string(spec)?);
+        let output = self.lab.run_in(CLIENT, &[&bench_binary, flag, &spec], within)?;
         ensure!(output.success(), "the load process: {}{}", output.stdout, output.stderr);
         Ok(output.stdout)
     }
@@ -140,7 +140,7 @@ impl Testbed {
     pub fn load(&self, target: Target, op: Op, clients: usize, seconds: u64) -> Result<Measured> {
         let at = self.at(&self.leader(target)?, target);
         let spec = Spec { target, op, at, clients, seconds, fill: None };
-        let said = self.itself("--load", &spec, PATIENCE + Duration::from_secs(seconds))?;
+        let said = self.run_load_process("--load", &spec, PATIENCE + Duration::from_secs(seconds))?;
         Ok(serde_json::from_str(said.trim())?)
     }
 
@@ -148,7 +148,7 @@ impl Testbed {
     pub fn fill(&self, target: Target, keys: u64) -> Result<()> {
         let at = self.at(&self.leader(target)?, target);
         let spec = Spec { target, op: Op::Put, at, clients: FILLERS, seconds: 0, fill: Some(keys) };
-        self.itself("--load", &spec, 10 * PATIENCE).map(drop)
+        self.run_load_process("--load", &spec, 10 * PATIENCE).map(drop)
     }
 
     /// The processes of one target on one node.
@@ -192,7 +192,7 @@ impl Testbed {
         let endpoints = std::iter::once(leader.as_str()).chain(others).map(|node| self.at(node, target)).collect();
         let spec = gap::Spec { target, endpoints, seconds: GAP_SECONDS };
         let said = std::thread::scope(|scope| {
-            let writing = scope.spawn(|| self.itself("--gap", &spec, PATIENCE));
+            let writing = scope.spawn(|| self.run_load_process("--gap", &spec, PATIENCE));
             #[allow(clippy::disallowed_methods)] // The leader must be killed while the client is writing.
             std::thread::sleep(KILL_AFTER);
             let all = self.processes(&leader, target)?;

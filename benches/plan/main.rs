@@ -30,10 +30,10 @@ fn main() {
     let mut is_slow = false;
     for (nodes, packages) in [(64, 1_000), (64, 10_000), (640, 10_000)] {
         let mut state = cluster(nodes, packages);
-        let unowned = measured(&state, &Observations { wall: NOW, ..Observations::default() });
+        let unowned = median_time(&state, &Observations { wall: NOW, ..Observations::default() });
         settle(&mut state);
-        let rest = measured(&state, &Observations { wall: NOW, ..Observations::default() });
-        let lost = measured(&state, &loss(&state));
+        let rest = median_time(&state, &Observations { wall: NOW, ..Observations::default() });
+        let lost = median_time(&state, &loss(&state));
         for (situation, took) in [("nothing runs yet", unowned), ("at rest", rest), ("a node is lost", lost)] {
             println!("{nodes:>6} {packages:>9}  {situation:<22} {:>10.2}", took.as_secs_f64() * 1e3);
             is_slow |= packages == 1_000 && took > BOUND;
@@ -45,7 +45,7 @@ fn main() {
     }
 }
 
-fn measured(state: &State, seen: &Observations) -> Duration {
+fn median_time(state: &State, seen: &Observations) -> Duration {
     let mut times: Vec<Duration> = (0..ROUNDS)
         .map(|_| {
             let began = Moment::now();
@@ -61,7 +61,7 @@ fn name(at: usize) -> NodeName {
     NodeName::new(format!("n{at}")).expect("it is a name")
 }
 
-fn called(at: usize) -> PackageName {
+fn package_name(at: usize) -> PackageName {
     PackageName::new(format!("p{at}")).expect("it is a name")
 }
 
@@ -79,7 +79,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
         datagram_keys: BTreeMap::new(),
     };
     let mut state = State { cluster: Some(cluster), level: Level::PROGRAM, ..State::default() };
-    let room = u32::try_from(packages * 8 / nodes).expect("it is small");
+    let capacity = u32::try_from(packages * 8 / nodes).expect("it is small");
     for at in 0..nodes {
         let (node, address) = (NodeId(id(at)), format!("10.0.{}.{}:7420", at / 250, at % 250 + 1));
         let address = address.parse().expect("it is an address");
@@ -87,7 +87,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
         state.nodes.insert(node, member);
         let session = Session { node, nonce: Nonce(id(at)), ttl: Profile::Default.ttl() };
         state.sessions.insert(SessionId(id(at)), session);
-        state.capacities.insert(node, [("memory".to_owned(), room)].into());
+        state.capacities.insert(node, [("memory".to_owned(), capacity)].into());
         state.well_since.insert(node, WallMillis(0));
         if at < VOTERS {
             let life = VoterLife { nonce: Nonce(id(at)), incarnation: Incarnation(id(at)) };
@@ -97,7 +97,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
     }
     state.lease_sets.insert(SetId(1), state.raft_voters.clone());
     for at in 0..packages {
-        state.packages.insert(called(at), package(at, nodes));
+        state.packages.insert(package_name(at), package(at, nodes));
     }
     let needs: Vec<(PackageName, PackageName)> = state
         .packages
@@ -114,7 +114,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
 fn package(at: usize, nodes: usize) -> PackageEntry {
     let first = if at % 10 == 2 { at - 1 } else { at };
     let nodes: Vec<NodeName> = (0..LISTED).map(|next| name((first * 7 + next * 11) % nodes)).collect();
-    let near = |kind: usize| if at % 10 == kind { vec![called(at - 1)] } else { Vec::new() };
+    let near = |kind: usize| if at % 10 == kind { vec![package_name(at - 1)] } else { Vec::new() };
     let wishes = Constraints {
         placement: [Preference::Listed, Preference::Fewest, Preference::Free][at % 3],
         priority: i32::try_from(at % 5).expect("it is small"),
@@ -126,7 +126,13 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
     };
     PackageEntry {
         eligibility: nodes.iter().map(|node| (node.clone(), Eligibility::Eligible)).collect(),
-        definition: Package { name: called(at), description: String::new(), nodes, wishes, resources: Vec::new() },
+        definition: Package {
+            name: package_name(at),
+            description: String::new(),
+            nodes,
+            wishes,
+            resources: Vec::new(),
+        },
         revision: LogIndex(1),
         desired: Desired::Running,
         last_token: Token(0),

@@ -60,11 +60,11 @@ fn main() -> ExitCode {
 
 /// Returns the number of missed bounds.
 fn measure(arguments: &Arguments) -> Result<usize> {
-    let beside = !arguments.alone && pacemaker::is_installed();
+    let with_pacemaker = !arguments.alone && pacemaker::is_installed();
     let mut rows = Vec::new();
     for packages in &arguments.packages {
         let measured = Testbed::build(*packages)?.measure()?;
-        let pacemaker = beside.then(|| pacemaker::measure(*packages)).transpose()?;
+        let pacemaker = with_pacemaker.then(|| pacemaker::measure(*packages)).transpose()?;
         rows.push(Row { packages: *packages, measured, pacemaker });
     }
     let missed = report::table(&rows);

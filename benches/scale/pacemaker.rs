@@ -13,7 +13,7 @@ const PROGRAMS: [&str; 4] = ["corosync", "pacemakerd", "cibadmin", "crm_mon"];
 /// The timeout for Pacemaker's startup and for each measured step.
 const PATIENCE: Duration = Duration::from_secs(300);
 const COMMAND_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// Durations in seconds, or `None` after a timeout.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,11 +76,11 @@ pub fn measure(packages: usize) -> Result<Measured> {
     let lab = Lab::build(LabSpec::new(PathBuf::from(env!("CARGO_BIN_EXE_pkgctl")), &NODES).command(command))?;
     let online = || (monitored(&lab)?.matches("online=\"true\"").count() == NODES.len()).then_some(());
     wait_until(PATIENCE, paced(online)).with_context(|| format!("no Pacemaker: {}", lab.console(NODES[0])))?;
-    verb(&lab, &["crm_attribute", "--type", "crm_config", "--name", "stonith-enabled", "--update", "false"])?;
+    run(&lab, &["crm_attribute", "--type", "crm_config", "--name", "stonith-enabled", "--update", "false"])?;
     let file = lab.scratch().join("resources.xml");
     std::fs::write(&file, resources(packages))?;
     let at = Moment::now();
-    verb(&lab, &["cibadmin", "--replace", "--scope", "resources", "--xml-file", &file.display().to_string()])?;
+    run(&lab, &["cibadmin", "--replace", "--scope", "resources", "--xml-file", &file.display().to_string()])?;
     let up = all_up(&lab, packages, at, None);
     eprintln!("{packages} packages, Pacemaker: all up after {}", crate::testbed::seconds(up));
     let at = lab.power_off(NODES[2])?;
@@ -89,14 +89,14 @@ pub fn measure(packages: usize) -> Result<Measured> {
     Ok(Measured { up, loss })
 }
 
-fn verb(lab: &Lab, words: &[&str]) -> Result<String> {
+fn run(lab: &Lab, words: &[&str]) -> Result<String> {
     let output = lab.run_in(NODES[0], words, COMMAND_WITHIN)?;
     ensure!(output.success(), "{}: {}{}", words.join(" "), output.stdout, output.stderr);
     Ok(output.stdout)
 }
 
 fn monitored(lab: &Lab) -> Option<String> {
-    verb(lab, &["crm_mon", "--one-shot", "--output-as", "xml"]).ok()
+    run(lab, &["crm_mon", "--one-shot", "--output-as", "xml"]).ok()
 }
 
 fn all_up(lab: &Lab, packages: usize, since: Moment, lost: Option<&str>) -> Option<f64> {
@@ -111,14 +111,14 @@ fn all_up(lab: &Lab, packages: usize, since: Moment, lost: Option<&str>) -> Opti
 }
 
 /// Limits the polling rate, because each poll costs the node CPU time.
-fn paced<T>(mut look: impl FnMut() -> Option<T>) -> impl FnMut() -> Option<T> {
-    let mut looked: Option<Moment> = None;
+fn paced<T>(mut poll: impl FnMut() -> Option<T>) -> impl FnMut() -> Option<T> {
+    let mut last_poll: Option<Moment> = None;
     move || {
-        if looked.is_some_and(|at| Moment::now().since(at) < LOOK_EVERY) {
+        if last_poll.is_some_and(|at| Moment::now().since(at) < POLL_EVERY) {
             return None;
         }
-        let found = look();
-        looked = Some(Moment::now());
+        let found = poll();
+        last_poll = Some(Moment::now());
         found
     }
 }

@@ -15,7 +15,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// The timeout for each step.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Polling is infrequent because each response is about a megabyte.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The delay before an idle cluster is measured.
 const SETTLE: Duration = Duration::from_secs(5);
 /// A node is not idle while it still repeats the ARP announcements of its new addresses.
@@ -104,15 +104,15 @@ impl Testbed {
     }
 
     /// The seconds from `since` until the first node's status meets the condition.
-    fn until(&self, crowd: &Crowd, since: Moment, is_so: impl Fn(&Roll) -> bool) -> Option<f64> {
-        let mut looked = None;
+    fn until(&self, crowd: &Crowd, since: Moment, condition: impl Fn(&Roll) -> bool) -> Option<f64> {
+        let mut last_poll = None;
         wait_until(PATIENCE, || {
-            if looked.is_some_and(|at| Moment::now().since(at) < LOOK_EVERY) {
+            if last_poll.is_some_and(|at| Moment::now().since(at) < POLL_EVERY) {
                 return None;
             }
             let roll = crowd.roll(NODES[0]);
-            looked = Some(Moment::now());
-            roll.filter(&is_so).map(|_| Moment::now().since(since).as_secs_f64())
+            last_poll = Some(Moment::now());
+            roll.filter(&condition).map(|_| Moment::now().since(since).as_secs_f64())
         })
     }
 
@@ -162,8 +162,8 @@ impl Testbed {
             };
             after.iter().map(share).collect::<BTreeMap<_, _>>()
         });
-        let dearest = shares.zip(NODES).max_by(|a, b| total(&a.0).total_cmp(&total(&b.0))).context("no nodes")?;
-        Ok((dearest.0, self.roll(crowd)?.up_on(&[dearest.1])))
+        let busiest = shares.zip(NODES).max_by(|a, b| total(&a.0).total_cmp(&total(&b.0))).context("no nodes")?;
+        Ok((busiest.0, self.roll(crowd)?.up_on(&[busiest.1])))
     }
 }
 

@@ -33,7 +33,7 @@ routes = [{{ to = "fd00:20::/48", via = "fd00:7::1" }}]
 
 #[lab]
 fn an_address_brings_its_label_and_routes_to_the_interface_on_its_subnet() {
-    let Some(bench) = Bench::unhurried(&NODES) else { return };
+    let Some(bench) = Bench::with_long_leases(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let floating = floating_address(0);
     let has_all = |node: &str| {
@@ -66,7 +66,7 @@ fn an_address_brings_its_label_and_routes_to_the_interface_on_its_subnet() {
 
 #[lab]
 fn each_node_uses_its_own_interface_on_the_subnet_and_the_package_avoids_a_dead_one() {
-    let Some(bench) = Bench::unhurried(&NODES) else { return };
+    let Some(bench) = Bench::with_long_leases(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let add = |node: &str, device: &str, host: u8| {
         let link = format!("ip link add {device} up type veth peer name peer; ip link set peer up");

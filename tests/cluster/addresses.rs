@@ -30,7 +30,7 @@ fn with_a_network_for_clients() -> Option<Bench> {
 }
 
 #[lab]
-fn a_package_leaves_an_interface_that_lost_its_link_for_one_that_has_it_and_stays_where_none_has() {
+fn link_loss_moves_a_package_only_if_a_standby_has_a_link() {
     let Some(bench) = with_a_network_for_clients() else { return };
     assert_eq!(bench.owner(), "n1");
     let runs_on = |node: &str| bench.package()["view"]["state"] == "running" && bench.owner() == node;
@@ -58,7 +58,7 @@ fn a_package_leaves_an_interface_that_lost_its_link_for_one_that_has_it_and_stay
 }
 
 #[lab]
-fn a_switch_that_dies_for_all_stops_nothing_and_who_has_no_link_takes_over_when_the_owner_is_lost() {
+fn link_loss_on_all_nodes_stops_nothing_and_does_not_prevent_failover() {
     let Some(bench) = with_a_network_for_clients() else { return };
     let (token, pid) = (bench.token(), bench.program_pid());
     ["n1", "n2"].iter().for_each(|node| on(&bench, node, "ip link set wire down"));
@@ -72,7 +72,7 @@ fn a_switch_that_dies_for_all_stops_nothing_and_who_has_no_link_takes_over_when_
 }
 
 /// Makes n2's agent listen on the address that Debian's /etc/hosts gives to the host name.
-fn as_debian_names_it(place: &LabNode) -> Vec<String> {
+fn agent_on_debian_loopback(place: &LabNode) -> Vec<String> {
     let mut words = agent(place);
     if place.name == "n2"
         && let Some(listen) = words.last_mut()
@@ -83,9 +83,9 @@ fn as_debian_names_it(place: &LabNode) -> Vec<String> {
 }
 
 #[lab]
-fn a_name_that_leads_to_its_own_machine_alone_is_refused_wherever_it_is_given() {
+fn every_command_rejects_a_host_name_that_resolves_to_loopback() {
     let nodes = ["n1", "n2"];
-    let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(as_debian_names_it)) else { return };
+    let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(agent_on_debian_loopback)) else { return };
     let bench = Bench::founded_in(lab, &nodes, "default").unwrap();
     let hosts = bench.lab.scratch().join("hosts");
     std::fs::write(&hosts, "127.0.0.1 localhost\n127.0.1.1 n1 n2 n9\n").unwrap();

@@ -134,7 +134,7 @@ impl Service {
         self.agent.trim_start_matches("heartbeat:")
     }
 
-    fn is_here(&self) -> bool {
+    fn is_installed(&self) -> bool {
         let agent = format!("{AGENTS}/{}", self.name());
         let mut needed = iter::once(agent.as_str()).chain(self.programs.iter().copied());
         let missing = needed.find(|path| !Path::new(path).exists());
@@ -175,7 +175,7 @@ impl Service {
 }
 
 #[test]
-fn every_agent_here_describes_itself_in_words_that_are_understood() {
+fn metadata_of_every_installed_agent_is_parsed() {
     let Ok(agents) = fs::read_dir(AGENTS) else {
         return test_support::skip!("there are no OCF agents here; install resource-agents");
     };
@@ -189,13 +189,13 @@ fn every_agent_here_describes_itself_in_words_that_are_understood() {
 }
 
 /// Waits until every service meets the condition. After a timeout, panics with the logs of those that do not.
-fn each(bench: &Bench, services: &[&Service], what: &str, is_so: impl Fn(&Service, &str) -> bool) {
+fn wait_for_each(bench: &Bench, services: &[&Service], what: &str, condition: impl Fn(&Service, &str) -> bool) {
     let rest = || -> Vec<&Service> {
         let packages = bench.cluster()["packages"].as_array().cloned().unwrap_or_default();
         let states: BTreeMap<&str, &str> =
             packages.iter().filter_map(|view| Some((view["name"].as_str()?, view["state"].as_str()?))).collect();
-        let is_so = |service: &Service| is_so(service, states.get(service.name()).copied().unwrap_or_default());
-        services.iter().copied().filter(|service| !is_so(service)).collect()
+        let condition = |service: &Service| condition(service, states.get(service.name()).copied().unwrap_or_default());
+        services.iter().copied().filter(|service| !condition(service)).collect()
     };
     if wait_until(PATIENCE, || rest().is_empty().then_some(())).is_none() {
         let logs = rest().into_iter().map(|service| bench.ctl("n1", &["logs", service.name()]));
@@ -203,13 +203,13 @@ fn each(bench: &Bench, services: &[&Service], what: &str, is_so: impl Fn(&Servic
     }
 }
 
-pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_and_leave_none() {
+pub(super) fn ocf_services_recover_from_a_kill_and_a_power_loss_and_stop_cleanly() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     if !bench.lab.privileged() {
         return test_support::skip!("services have users of their own, which only root can give them");
     }
     fs::set_permissions(bench.lab.scratch(), Permissions::from_mode(0o755)).unwrap();
-    let services: Vec<&Service> = SERVICES.iter().filter(|service| service.is_here()).collect();
+    let services: Vec<&Service> = SERVICES.iter().filter(|service| service.is_installed()).collect();
     for service in &services {
         let file = bench.lab.scratch().join(format!("{}.toml", service.name()));
         fs::write(&file, service.prepare(bench.lab.scratch())).unwrap();
@@ -217,7 +217,7 @@ pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_an
         bench.ctl("n1", &["run", service.name(), "--no-wait"]);
     }
     let runs = |service: &Service, state: &str| state == "running" && service.process(&bench).is_some();
-    each(&bench, &services, "runs", runs);
+    wait_for_each(&bench, &services, "runs", runs);
 
     let killed: BTreeMap<&str, NodeProcess> = services
         .iter()
@@ -225,7 +225,7 @@ pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_an
         .filter_map(|service| Some((service.name(), service.process(&bench)?)))
         .collect();
     assert!(killed.values().all(|process| process.send(Signal::SIGKILL).unwrap()));
-    each(&bench, &services, "runs again", |service, state| {
+    wait_for_each(&bench, &services, "runs again", |service, state| {
         let now = service.process(&bench).map(|process| process.pid);
         state == "running" && now.is_some() && now != killed.get(service.name()).map(|process| process.pid)
     });
@@ -234,12 +234,12 @@ pub(super) fn agents_start_their_programs_again_after_a_kill_and_a_power_loss_an
     bench.lab.power_off("n1").unwrap();
     bench.lab.power_on("n1").unwrap();
     bench.agent_up("n1");
-    each(&bench, &services, "runs after the power loss", runs);
+    wait_for_each(&bench, &services, "runs after the power loss", runs);
 
     for service in &services {
         bench.ctl("n1", &["stop", service.name(), "--everywhere", "--no-wait"]);
     }
-    each(&bench, &services, "is stopped", |_, state| state == "halted");
+    wait_for_each(&bench, &services, "is stopped", |_, state| state == "halted");
     let left = bench.lab.processes("n1").unwrap();
     assert!(left.iter().all(|process| process.role().is_some()), "{left:?}");
 }

@@ -27,7 +27,7 @@ fn contents(file: &str) -> Vec<Value> {
 
 #[lab]
 fn a_backup_of_0_3_0_is_restored_completely() {
-    let Some(bench) = Bench::unhurried(&NODES[..1]) else { return };
+    let Some(bench) = Bench::with_long_leases(&NODES[..1]) else { return };
     let file = released_file("0.3.0", "cluster.backup").display().to_string();
     let again = bench.lab.scratch().join("again").display().to_string();
     assert_eq!(json(&bench, &["cluster", "restore", &file])["changed"], true);
@@ -39,7 +39,7 @@ fn a_backup_of_0_3_0_is_restored_completely() {
 
 #[lab]
 fn a_backup_restores_a_cluster_whose_nodes_were_all_destroyed() {
-    let Some(bench) = Bench::unhurried(&NODES).map(Bench::grown) else { return };
+    let Some(bench) = Bench::with_long_leases(&NODES).map(Bench::join_all_and_run) else { return };
     let path = |name: &str| bench.lab.scratch().join(name).display().to_string();
     let (file, app) = (path("backup"), path("app.toml"));
     // `app` sorts before the package that it depends on.

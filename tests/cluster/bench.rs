@@ -25,7 +25,7 @@ pub const PLAIN: u16 = 8091;
 /// does not delay a passing test.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// The panic message for a split-brain.
-pub const DOUBLE: &str = "two nodes acted at once";
+pub const SPLIT_BRAIN: &str = "two nodes acted at once";
 
 /// A panic's message, if its payload is a string.
 pub fn words_of(panic: &(dyn Any + Send)) -> Option<&str> {
@@ -45,7 +45,7 @@ pub struct Watch {
 }
 
 /// The reply to a successful probe.
-pub struct Healed {
+pub struct Answer {
     pub token: u64,
 }
 
@@ -124,11 +124,11 @@ pub fn binary_where_labs_are_allowed() -> Option<PathBuf> {
 impl Bench {
     /// A cluster of these nodes; `testpkg1` may run on the first two. Returns `None` if namespaces are unavailable.
     pub fn new(nodes: &[&str]) -> Option<Self> {
-        Some(Self::founded(nodes)?.grown())
+        Some(Self::founded(nodes)?.join_all_and_run())
     }
 
     /// Joins the remaining nodes and runs `testpkg1`, which lists the first two.
-    pub fn grown(self) -> Self {
+    pub fn join_all_and_run(self) -> Self {
         self.nodes[1..].iter().for_each(|node| self.join(node));
         let owners: Vec<&str> = self.nodes.iter().take(2).map(String::as_str).collect();
         self.run_package(&owners);
@@ -142,7 +142,7 @@ impl Bench {
 
     /// Like `founded`, with leases that outlast the stalls of a busy machine. For long tests that allow no
     /// interruption.
-    pub fn unhurried(nodes: &[&str]) -> Option<Self> {
+    pub fn with_long_leases(nodes: &[&str]) -> Option<Self> {
         Self::founded_with(nodes, "vm", agent)
     }
 
@@ -303,7 +303,7 @@ impl Bench {
 
     /// Waits until the package runs with a higher token. The state alone is not enough, because it remains `running`
     /// until a lost owner's lease expires.
-    pub fn runs_anew(&self, token: u64) {
+    pub fn wait_for_new_ownership(&self, token: u64) {
         self.until("a new ownership runs", || self.token() > token && self.package()["view"]["state"] == "running");
     }
 
@@ -318,7 +318,7 @@ impl Bench {
     }
 
     /// Waits until node `by` knows a leader other than `lost`.
-    pub fn new_leader_than(&self, by: &str, lost: &str) {
+    pub fn wait_for_new_leader(&self, by: &str, lost: &str) {
         self.until("another leader", || {
             let (_, said) = self.try_ctl(by, &["status", "--json"]);
             let value: Value = said.lines().find_map(|l| serde_json::from_str(l).ok()).unwrap_or_default();
@@ -369,10 +369,10 @@ impl Bench {
     }
 
     /// Waits for an answer to a probe sent after that moment.
-    pub fn answered(&self, watch: &Watch, since: Moment) -> Healed {
+    pub fn answered(&self, watch: &Watch, since: Moment) -> Answer {
         let probe = watch.observer.wait_for_answer(since, PATIENCE, |_| true).expect("no answer");
         match probe.result {
-            ProbeResult::Answered(reply) => Healed { token: reply.token },
+            ProbeResult::Answered(reply) => Answer { token: reply.token },
             other => panic!("not an answer: {other:?}"),
         }
     }
@@ -405,17 +405,17 @@ impl Bench {
     pub fn outage(&self, watch: Watch) -> Duration {
         let window = FaultWindow { at: watch.since, owner: String::new(), from: watch.since, to: Moment::now() };
         let verdict = judge(&window, &watch.observer.finish(), &self.lab.lives().unwrap(), PROBE_EVERY);
-        assert_eq!(verdict.double_activity, Duration::ZERO, "{DOUBLE}");
+        assert_eq!(verdict.double_activity, Duration::ZERO, "{SPLIT_BRAIN}");
         verdict.outage
     }
 
     pub fn no_double_activity(&self, watch: Watch) {
-        self.judged(watch.observer, watch.since);
+        self.finish_observation(watch.observer, watch.since);
     }
 
     /// The sequence of nodes that answered. For every-node services, which have no token and run on all nodes
     /// simultaneously.
-    pub fn answered_in_turn(&self, watch: Watch) -> Vec<String> {
+    pub fn answering_nodes(&self, watch: Watch) -> Vec<String> {
         let answers = watch.observer.finish().into_iter().filter_map(|probe| match probe.result {
             ProbeResult::Answered(reply) => Some((reply.at, reply.node)),
             _ => None,
@@ -428,20 +428,20 @@ impl Bench {
     }
 
     /// Ends the observation, asserts that there was no split-brain, and returns the probes sent since `from`.
-    fn judged(&self, observer: Observer, from: Moment) -> Vec<Probe> {
+    fn finish_observation(&self, observer: Observer, from: Moment) -> Vec<Probe> {
         let to = Moment::now();
         let mut probes = observer.finish();
         let window = FaultWindow { at: from, owner: String::new(), from, to };
         let verdict = judge(&window, &probes, &self.lab.lives().unwrap(), PROBE_EVERY);
         eprintln!("{verdict:?}");
-        assert_eq!(verdict.double_activity, Duration::ZERO, "{DOUBLE}");
+        assert_eq!(verdict.double_activity, Duration::ZERO, "{SPLIT_BRAIN}");
         probes.retain(|probe| from <= probe.sent && probe.sent <= to);
         probes
     }
 
     /// Asserts that every probe was answered, except those that overlapped a machine stall.
-    pub fn nothing_failed(&self, watch: Watch) {
-        let mut probes = self.judged(watch.observer, watch.since);
+    pub fn assert_no_failed_probes(&self, watch: Watch) {
+        let mut probes = self.finish_observation(watch.observer, watch.since);
         probes.retain(|probe| !matches!(probe.result, ProbeResult::Answered(_)));
         probes.retain(|probe| !watch.stalls.met(&(probe.sent..probe.ended)));
         assert!(probes.is_empty(), "{} probes failed while the machine ran: {probes:?}", probes.len());

@@ -48,7 +48,7 @@ fn a_service_runs_once_it_answers_and_is_restarted_in_place_when_it_hangs() {
 }
 
 #[lab]
-fn a_service_that_its_own_command_finds_ill_moves_with_the_reason_that_it_gave() {
+fn a_failing_check_command_causes_a_failover_and_its_output_is_logged() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let flag = bench.lab.scratch().join("ill-on-n1");
@@ -70,7 +70,7 @@ fn a_service_that_its_own_command_finds_ill_moves_with_the_reason_that_it_gave()
 }
 
 #[lab]
-fn what_a_check_leaves_running_ends_with_it() {
+fn background_processes_of_a_check_are_killed() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let asked = bench.lab.scratch().join("asked");
     let text = format!(

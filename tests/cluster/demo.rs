@@ -12,7 +12,7 @@ use pkgctl::lab::wait_until;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::bench::{DOUBLE, PATIENCE, PKGCTL, binary_where_labs_are_allowed};
+use super::bench::{PATIENCE, PKGCTL, SPLIT_BRAIN, binary_where_labs_are_allowed};
 use super::namespaces::denied;
 
 /// A copy of pkgctl outside the checkout. Its path identifies the processes of one test.
@@ -174,7 +174,7 @@ fn without_namespaces_the_program_fails_over_on_loopback() {
             let text = printed(&output);
             let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{text}"));
             let outcome = &report["faults"][0];
-            assert_eq!(outcome["double_activity_ms"], 0.0, "{DOUBLE}: {text}");
+            assert_eq!(outcome["double_activity_ms"], 0.0, "{SPLIT_BRAIN}: {text}");
             assert!(output.status.success() && report["ok"] == true && report["mode"] == "loopback", "{text}");
             assert!(outcome["first_other_ms"].is_f64() && text.contains("n2 answers the client"), "{text}");
             assert!(["floating IP", "PID namespaces", "--privileged"].iter().all(|it| text.contains(it)), "{text}");
@@ -201,7 +201,7 @@ fn nothing_outlives_a_killed_loopback_demo() {
 }
 
 #[test]
-fn what_loopback_cannot_show_is_refused() {
+fn loopback_mode_rejects_unsupported_options() {
     denied(|| {
         let faults = ["link-cut", "link-cut-in", "link-cut-out", "move-address", "quorum-loss"];
         let options = faults.map(|fault| format!("--fault {fault}"));

@@ -71,7 +71,7 @@ fn description(bench: &Bench) -> String {
     file.display().to_string()
 }
 
-fn said(name: &str, otherwise: impl ToString) -> String {
+fn env_or(name: &str, otherwise: impl ToString) -> String {
     std::env::var(name).unwrap_or_else(|_| otherwise.to_string())
 }
 
@@ -80,9 +80,9 @@ fn words(tool: &Path, file: &str, at: &str) -> Vec<String> {
     let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/schemathesis/config.toml");
     let tool = tool.display().to_string();
     // The coverage phase tries every boundary value and takes minutes, so only .ci/full adds it.
-    let phases = said("PKGCTL_DESCRIPTION_PHASES", "examples,fuzzing");
+    let phases = env_or("PKGCTL_DESCRIPTION_PHASES", "examples,fuzzing");
     let fixed = [&tool, "--config-file", config, "run", file, "--url", at, "--phases", &phases];
-    let (examples, seed) = (said("PKGCTL_DESCRIPTION_EXAMPLES", EXAMPLES), said("PKGCTL_DESCRIPTION_SEED", SEED));
+    let (examples, seed) = (env_or("PKGCTL_DESCRIPTION_EXAMPLES", EXAMPLES), env_or("PKGCTL_DESCRIPTION_SEED", SEED));
     let bounds = ["-n", &examples, "--seed", &seed, "--generation-database", "none", "--request-timeout", "30"];
     fixed.iter().chain(&bounds).chain(&["--no-color", "--warnings", "off"]).map(|word| (*word).to_owned()).collect()
 }
@@ -99,7 +99,7 @@ fn passed(code: Option<i32>, printed: &str) {
 }
 
 #[lab]
-fn whatever_the_nodes_own_socket_answers_is_described() {
+fn unix_socket_responses_match_the_openapi_description() {
     let Some(tool) = schemathesis() else { return };
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     bench.run_package(&["n1"]);
@@ -114,7 +114,7 @@ fn whatever_the_nodes_own_socket_answers_is_described() {
 }
 
 #[lab]
-fn whatever_plain_http_answers_is_described() {
+fn plain_http_responses_match_the_openapi_description() {
     let Some(tool) = schemathesis() else { return };
     let Some(bench) = Bench::founded_with(&["n1"], "default", plain) else { return };
     let at = format!("http://{}:{PLAIN}", bench.lab.address("n1"));
@@ -138,7 +138,7 @@ fn refused(bench: &Bench, node: &str, line: &str, body: &[u8], status: u16, code
 }
 
 #[lab]
-fn every_refusal_says_its_code_and_its_message_on_members_and_on_nodes_in_no_cluster() {
+fn errors_have_a_code_and_a_message_on_members_and_non_members() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.agent_up("n2");
     let long = vec![b' '; (1 << 20) + 1];

@@ -63,7 +63,7 @@ fn a_filesystem_moves_with_its_package_and_is_free_before_the_release() {
 }
 
 #[lab]
-fn a_filesystem_that_somebody_unmounts_is_mounted_again_with_its_program_and_status_says_what_is_in_the_way() {
+fn an_unmounted_filesystem_is_remounted_and_a_covering_mount_is_reported() {
     let Some(mounted) = Mounted::make() else { return };
     let (bench, device, point) = (&mounted.bench, mounted.device.device(), &mounted.point);
     let detail = || bench.package()["view"]["resources"][2]["detail"].as_str().unwrap_or_default().to_owned();
@@ -86,7 +86,7 @@ fn a_filesystem_that_somebody_unmounts_is_mounted_again_with_its_program_and_sta
 }
 
 #[lab]
-fn a_new_keeper_that_waits_for_a_busy_mount_of_the_killed_one_is_named_in_status_until_it_is_free() {
+fn status_reports_a_busy_mount_that_blocks_a_restarted_keeper() {
     let Some(mounted) = Mounted::make() else { return };
     let (bench, point) = (&mounted.bench, &mounted.point);
     let squatting = format!("cd {point} && (setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!)");
@@ -105,7 +105,7 @@ fn a_new_keeper_that_waits_for_a_busy_mount_of_the_killed_one_is_named_in_status
 }
 
 #[lab]
-fn a_mount_of_the_operators_own_is_told_of_beforehand_and_stays_until_he_ends_it() {
+fn a_manual_mount_is_reported_and_blocks_the_start_until_it_is_unmounted() {
     let Some(mounted) = Mounted::make() else { return };
     let (bench, device, point) = (&mounted.bench, mounted.device.device(), &mounted.point);
     let (code, said) = bench.try_ctl("n3", &["check", "testpkg1"]);
@@ -143,7 +143,7 @@ fn a_bind_mount_follows_its_filesystem_through_an_update_a_move_and_a_keeper_cra
 
     let token = bench.token();
     bench.kill_role("n2", "keeper");
-    bench.runs_anew(token);
+    bench.wait_for_new_ownership(token);
     assert_ne!(is_on("n1"), is_on("n2"));
     bench.ctl("n3", &["halt", "testpkg1"]);
     assert!(pkgctl::host::block::is_free(Path::new(mounted.device.device())).unwrap());

@@ -10,7 +10,7 @@ use super::bench::Bench;
 const RELOAD: &str = "set -e; PATH=$PATH:/usr/sbin:/sbin; saved=$(nft list ruleset); printf 'flush ruleset\\n%s\\n' \"$saved\" | nft -f -";
 
 #[lab]
-fn a_firewall_reloaded_on_the_owner_disturbs_nobody_and_its_address_ends_with_the_lease() {
+fn a_firewall_reload_interrupts_nothing_and_keeps_the_address_guarded() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let reload = || {
@@ -59,7 +59,7 @@ pub fn drops(bench: &Bench, node: &str, hook: &str, what: &str) -> bool {
 }
 
 #[lab]
-fn a_leading_owner_that_hears_no_keeper_any_more_gives_up_both_and_says_why() {
+fn a_leading_owner_with_inbound_udp_blocked_loses_both_roles_and_reports_why() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     bench.ctl(&owner, &["raft", "start-election"]);
@@ -79,7 +79,7 @@ fn a_leading_owner_that_hears_no_keeper_any_more_gives_up_both_and_says_why() {
 }
 
 #[lab]
-fn a_node_that_no_keeper_hears_is_given_nothing_is_named_and_fills_no_log() {
+fn a_node_with_outbound_udp_blocked_is_reported_gets_no_packages_and_backs_off() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let deaf = ["n1", "n2", "n3"].into_iter().find(|node| *node != owner).unwrap();
@@ -105,7 +105,7 @@ fn a_node_that_no_keeper_hears_is_given_nothing_is_named_and_fills_no_log() {
 }
 
 #[lab]
-fn an_owner_that_is_reached_by_datagrams_alone_hands_over_what_it_has_and_comes_back() {
+fn an_owner_with_tcp_blocked_releases_its_packages_and_recovers() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     for leads in [true, false] {
         let owner = bench.owner();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::bench::Bench;
 
 /// The package's incidents according to a node, oldest first.
-fn told(bench: &Bench, node: &str) -> Vec<Value> {
+fn incidents(bench: &Bench, node: &str) -> Vec<Value> {
     let said = bench.ctl(node, &["history", "testpkg1", "--json"]);
     serde_json::from_str(said.trim()).unwrap()
 }
@@ -15,8 +15,8 @@ fn told(bench: &Bench, node: &str) -> Vec<Value> {
 /// Waits until the newest incident is of this kind and has ended, and returns it.
 pub fn last(bench: &Bench, node: &str, kind: &str) -> Value {
     let over = |incident: &Value| incident["kind"] == kind && incident["until"].is_u64();
-    bench.until(kind, || told(bench, node).last().is_some_and(over));
-    told(bench, node).pop().unwrap()
+    bench.until(kind, || incidents(bench, node).last().is_some_and(over));
+    incidents(bench, node).pop().unwrap()
 }
 
 /// An incident's phases, each with its resource.
@@ -29,7 +29,7 @@ fn phases(incident: &Value) -> Vec<String> {
 }
 
 #[lab]
-fn every_node_tells_where_the_time_of_a_failover_a_move_and_a_restart_went() {
+fn every_node_reports_the_phases_of_a_failover_a_move_and_a_restart() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let start = last(&bench, "n3", "start");
     assert_eq!((&start["to"], start["away"].is_null()), (&"n1".into(), true), "{start}");
@@ -62,6 +62,6 @@ fn every_node_tells_where_the_time_of_a_failover_a_move_and_a_restart_went() {
     bench.kill_role("n3", "agent");
     bench.agent_up("n3");
     for node in ["n3", "n1"] {
-        bench.until("a node tells the same", || told(&bench, node).contains(&failover));
+        bench.until("a node tells the same", || incidents(&bench, node).contains(&failover));
     }
 }

@@ -23,7 +23,7 @@ for my $round (1..$rounds) {
 "#;
 
 #[lab]
-fn noise_from_the_network_disturbs_nothing() {
+fn random_network_traffic_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();
@@ -40,11 +40,11 @@ fn noise_from_the_network_disturbs_nothing() {
         assert!(!console.contains("panicked"), "{console}");
         assert!(console.len() < 1 << 20, "strangers do not fill the log");
     }
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
-fn bodies_that_nobody_should_send_are_refused_and_change_nothing() {
+fn malformed_bodies_are_rejected_and_change_nothing() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let before = bench.package();
     let deep = format!("{}1{}", "[".repeat(50_000), "]".repeat(50_000));
@@ -100,7 +100,7 @@ pub(super) fn a_flood_of_forged_datagrams_costs_no_lease_and_one_line_per_interv
     let ticks = cpu_ticks(keeper) - before;
     eprintln!("{} forged datagrams cost the keeper {ticks} ticks of CPU, its own work included", rounds * 100);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 /// CPU time of a process, in ticks of 10 ms.
@@ -126,7 +126,7 @@ fn modes(below: &Path) -> Vec<(PathBuf, std::fs::Metadata)> {
 }
 
 #[lab]
-fn what_a_node_keeps_is_open_to_nobody_else() {
+fn what_a_node_keeps_on_disk_is_private() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let disk = bench.lab.place("n1").disk.clone();
     let mode = |path: &str| disk.join(path).symlink_metadata().unwrap().mode() & 0o777;

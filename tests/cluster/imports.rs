@@ -48,7 +48,7 @@ fn pattern(cib: &str) -> String {
 }
 
 #[lab]
-fn what_was_imported_runs_and_moves_for_the_reasons_that_it_had() {
+fn imported_serviceguard_and_keepalived_packages_run_and_move() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     bench.run_definition(&imported(&bench, &[("pkg.conf", serviceguard())], &["--device", "eth0"]));

@@ -14,7 +14,7 @@ pub fn share(bench: &Bench, nodes: &[&str]) {
 }
 
 #[lab]
-fn a_cluster_grows_by_a_shared_secret_from_either_side_and_says_what_it_survives() {
+fn nodes_join_by_shared_secret_from_either_side() {
     let Some(bench) = Bench::bare(&["n1", "n2", "n3"]) else { return };
     let address = |node: &str| bench.lab.address(node).to_string();
     let said = bench.ctl("n1", &["raft-status"]);

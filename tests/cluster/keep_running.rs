@@ -7,12 +7,12 @@ use pkgctl::lab::{Direction, Moment};
 use super::bench::Bench;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// The lease duration of `Bench::unhurried`.
+/// The lease duration of `Bench::with_long_leases`.
 const TTL: Duration = Duration::from_secs(4);
 
 /// Three nodes with the package on n1, and the mode on.
-fn covered() -> Option<Bench> {
-    let bench = Bench::unhurried(&NODES)?.grown();
+fn keep_running_cluster() -> Option<Bench> {
+    let bench = Bench::with_long_leases(&NODES)?.join_all_and_run();
     bench.until("every node is a lease voter at level 3", || {
         let cluster = &bench.cluster()["cluster"];
         let votes = |node: usize| cluster["nodes"][node]["lease_voter"] == true;
@@ -26,7 +26,7 @@ fn covered() -> Option<Bench> {
 
 /// Ends the mode on n2 while n1 is unreachable, and verifies that n1 remains the owner for two lease durations.
 fn end_without_n1(bench: &Bench) {
-    bench.new_leader_than("n2", "n1");
+    bench.wait_for_new_leader("n2", "n1");
     let (code, said) = bench.try_ctl("n2", &["maintenance", "off", "--all", "--timeout", "8s"]);
     assert!(code == 5 && said.contains("`pkgctl fence confirm n1`"), "{code}: {said}");
     assert_eq!(bench.owner_by("n2"), "n1");
@@ -36,7 +36,7 @@ fn end_without_n1(bench: &Bench) {
 
 #[lab]
 fn the_same_process_serves_throughout_a_switch_outage() {
-    let Some(bench) = covered() else { return };
+    let Some(bench) = keep_running_cluster() else { return };
     let before = (bench.token(), bench.program_pid());
     let watch = bench.watch();
     // Clients still reach n1, but no two nodes reach each other.
@@ -58,7 +58,7 @@ fn the_same_process_serves_throughout_a_switch_outage() {
 
 #[lab]
 fn an_owner_that_loses_power_is_replaced_only_after_confirmation() {
-    let Some(bench) = covered() else { return };
+    let Some(bench) = keep_running_cluster() else { return };
     let watch = bench.watch();
     let at = bench.lab.power_off("n1").unwrap();
     end_without_n1(&bench);
@@ -70,7 +70,7 @@ fn an_owner_that_loses_power_is_replaced_only_after_confirmation() {
 
 #[lab]
 fn a_partitioned_owner_keeps_its_package_until_it_acknowledges_the_end() {
-    let Some(bench) = covered() else { return };
+    let Some(bench) = keep_running_cluster() else { return };
     let before = (bench.token(), bench.program_pid());
     let watch = bench.watch();
     bench.lab.cut("n1", Direction::Both).unwrap();

@@ -18,7 +18,7 @@ use super::bench::Bench;
 use super::membership::session_of;
 
 /// Waits until this datagram key is in use and no other is accepted.
-pub fn only_key_becomes(bench: &Bench, id: u32) {
+pub fn wait_for_only_key(bench: &Bench, id: u32) {
     let wanted = serde_json::json!({"accepted": [id], "used": id, "wanted": false});
     bench.until("the key of the datagrams is replaced", || bench.cluster()["cluster"]["datagram_keys"] == wanted);
 }
@@ -92,13 +92,13 @@ fn a_burst_is_counted_across_summaries() {
 }
 
 /// A non-member on the cluster's network that knows the cluster's ID and keys.
-struct Stranger<'a> {
+struct Outsider<'a> {
     bench: &'a Bench,
     cluster: ClusterId,
     keys: BTreeMap<u32, DatagramKey>,
 }
 
-impl Stranger<'_> {
+impl Outsider<'_> {
     /// A hex-encoded ping to the keeper of `to`, sealed with `key`, that claims to come from `from`.
     fn ping(&self, from: u64, to: u64, key: u32, nonce: u64) -> String {
         let keys = Keys::new(&self.keys).sealing(Some(key));
@@ -128,8 +128,8 @@ impl Stranger<'_> {
 }
 
 #[lab]
-fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_only_is_heard_by_nobody() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3", "n4"]).map(Bench::grown) else { return };
+fn removing_a_node_rotates_the_key_and_the_old_key_is_rejected() {
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4"]).map(Bench::join_all_and_run) else { return };
     let disk = |node: &str| bench.lab.place(node).disk.clone();
     let node_file = fs::read_to_string(disk("n4").join("var/lib/pkgctl/node.json")).unwrap();
     let cluster = serde_json::from_str::<Value>(&node_file).unwrap()["cluster"].clone();
@@ -145,7 +145,7 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
     // Every node accepts the key on n4's disk.
     bench.lab.cut("n4", Direction::Both).unwrap();
     let cluster: ClusterId = serde_json::from_value(cluster).unwrap();
-    let thief = Stranger { bench: &bench, cluster, keys: keys_on(&disk("n4")) };
+    let thief = Outsider { bench: &bench, cluster, keys: keys_on(&disk("n4")) };
     assert_eq!(thief.keys.keys().copied().collect::<Vec<_>>(), [1]);
     for node in ["n1", "n2", "n3"] {
         let answers = thief.answers(node, &[thief.ping(0, ids[node], 1, 5)]);
@@ -154,14 +154,14 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
 
     bench.until("it is known to be down", || session_of(&bench, "n4").is_null());
     bench.ctl("n1", &["cluster", "remove", "n4"]);
-    only_key_becomes(&bench, 2);
+    wait_for_only_key(&bench, 2);
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 
     // The remaining nodes reject n4's key, whichever sender it claims, and accept the new key.
     let keys = thief.keys.clone().into_iter().chain(keys_on(&disk("n1"))).collect();
-    let both = Stranger { bench: &bench, cluster, keys };
+    let both = Outsider { bench: &bench, cluster, keys };
     assert_eq!(both.keys.keys().copied().collect::<Vec<_>>(), [1, 2]);
     for (node, other) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
         let log = || fs::read_to_string(disk(node).join("var/log/pkgctl/keeper.log")).unwrap();
@@ -185,8 +185,8 @@ fn when_a_node_is_removed_its_key_is_replaced_everywhere_and_who_has_that_one_on
 }
 
 #[lab]
-fn a_keeper_that_cannot_learn_a_new_key_is_waited_for_and_loses_no_lease() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3"]) else { return };
+fn key_rotation_waits_for_every_keeper_and_expires_no_lease() {
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n3", "n1"]);
     bench.whole();
@@ -203,8 +203,8 @@ fn a_keeper_that_cannot_learn_a_new_key_is_waited_for_and_loses_no_lease() {
     assert!(bench.ctl("n2", &["cluster", "status"]).contains("sending with 1, accepting 1 and 2"));
     bench.still_answering(&watch, 100);
     frozen.iter().for_each(|process| assert!(process.send(Signal::SIGCONT).unwrap()));
-    only_key_becomes(&bench, 2);
+    wait_for_only_key(&bench, 2);
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }

@@ -16,13 +16,13 @@ pub fn three() -> Option<Bench> {
     Some(bench)
 }
 
-pub struct Said {
+pub struct Response {
     pub status: u16,
     head: String,
     pub body: Vec<u8>,
 }
 
-impl Said {
+impl Response {
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(&self.body)))
     }
@@ -45,16 +45,16 @@ pub fn connect(bench: &Bench, node: &str, head: &str, body: &[u8]) -> UnixStream
 }
 
 /// Sends a request to the node's API socket. `line` is the method and path, optionally followed by headers.
-pub fn ask(bench: &Bench, node: &str, line: &str, body: &[u8]) -> Said {
+pub fn ask(bench: &Bench, node: &str, line: &str, body: &[u8]) -> Response {
     let (line, headers) = line.split_once("\r\n").map_or((line, String::new()), |(l, h)| (l, format!("\r\n{h}")));
     let mut all = Vec::new();
     let ended = connect(bench, node, &format!("{line} HTTP/1.1{headers}"), body).read_to_end(&mut all);
     let end = all.windows(4).position(|four| four == b"\r\n\r\n").unwrap_or_else(|| panic!("{line}: {ended:?}"));
     let head = String::from_utf8_lossy(&all[..end]).into_owned();
-    Said { status: head.split(' ').nth(1).unwrap().parse().unwrap(), head, body: all[end + 4..].to_vec() }
+    Response { status: head.split(' ').nth(1).unwrap().parse().unwrap(), head, body: all[end + 4..].to_vec() }
 }
 
-pub fn get(bench: &Bench, node: &str, path: &str) -> Said {
+pub fn get(bench: &Bench, node: &str, path: &str) -> Response {
     ask(bench, node, &format!("GET {path}"), b"")
 }
 
@@ -83,7 +83,7 @@ pub fn until_line(watch: &mut impl BufRead, begin: &str) -> Vec<String> {
 }
 
 #[lab]
-fn keys_are_written_read_listed_and_taken_away_and_every_refusal_says_why() {
+fn keys_are_written_read_listed_and_deleted_and_errors_have_codes() {
     let Some(bench) = three() else { return };
     let odd = [0xff_u8, 0, b'\n', 0xfe];
     let first = put(&bench, "n2", "app/odd", &odd);
@@ -208,7 +208,7 @@ fn the_routes_of_raftdb_and_raftd_answer_curl_on_any_node_and_nothing_else_is_se
 }
 
 #[lab]
-fn a_stale_read_shows_the_past_and_a_consistent_one_is_refused_where_a_majority_is_missing() {
+fn only_stale_reads_succeed_without_quorum() {
     let Some(bench) = three() else { return };
     let leader = bench.leader();
     let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != leader).collect();
@@ -247,7 +247,7 @@ fn a_stale_read_shows_the_past_and_a_consistent_one_is_refused_where_a_majority_
 }
 
 #[lab]
-fn a_watch_goes_on_over_a_change_of_leader_and_misses_nothing() {
+fn a_watch_misses_nothing_across_a_leader_change() {
     let Some(bench) = three() else { return };
     let leader = bench.leader();
     let others: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != leader).collect();

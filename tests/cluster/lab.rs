@@ -90,7 +90,7 @@ fn window(observer: &Observer, count: usize) -> (Moment, Moment) {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn two_nodes_with_one_address_are_seen_acting_at_once_and_one_alone_is_not() {
+fn double_activity_is_detected_with_two_active_nodes_but_not_with_one() {
     let shared = floating_address(0);
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).alias("n1", shared).alias("n2", shared);
     let Some(lab) = built(spec.command(move |place| program(place, shared))) else { return };
@@ -138,7 +138,7 @@ fn half_open(lab: &Lab, node: &str) -> BTreeSet<Ipv4Addr> {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
+fn a_cut_blocks_the_given_direction_until_it_is_healed() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
     let (one, two) = (lab.address("n1"), lab.address("n2"));
@@ -200,7 +200,7 @@ fn a_cut_stops_what_it_says_and_a_heal_brings_it_back() {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
+fn a_partial_partition_spares_a_third_node_and_packet_loss_drops_some_probes() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2", "n3"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
     let target = on(lab.address("n1"));
@@ -233,7 +233,7 @@ fn two_nodes_apart_are_heard_by_a_third_and_loss_takes_a_share() {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn a_small_disk_holds_so_much_and_keeps_it_without_power() {
+fn a_small_disk_enforces_its_size_and_survives_a_power_loss() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).small("n1", "state", 1 << 20);
     let Some(lab) = built(spec) else { return };
     let file = lab.place("n1").disk.join("state/file").display().to_string();
@@ -250,7 +250,7 @@ fn a_small_disk_holds_so_much_and_keeps_it_without_power() {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
+fn power_loss_kills_all_processes_and_preserves_the_disk() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
         let serve = program(place, Ipv4Addr::UNSPECIFIED).join(" ");
         shell(format!("echo started >> {}/starts; exec {serve}", place.disk.display()))
@@ -284,7 +284,7 @@ fn a_node_without_power_is_gone_and_comes_back_over_its_disk() {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn the_frozen_stand_still_and_freezing_ours_leaves_the_program_alone() {
+fn frozen_processes_stall_and_freezing_pkgctl_spares_the_program() {
     // A copy of `sleep` named pkgctl stands in for an agent.
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
         let (disk, serve) = (place.disk.display(), program(place, Ipv4Addr::UNSPECIFIED).join(" "));
@@ -322,7 +322,7 @@ fn the_frozen_stand_still_and_freezing_ours_leaves_the_program_alone() {
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn a_command_in_a_node_gives_its_output_and_its_code_and_is_killed_when_it_takes_too_long() {
+fn run_in_returns_output_and_exit_code_and_enforces_its_timeout() {
     let Some(lab) = built(LabSpec::new(PKGCTL, &["n1"])) else { return };
     let run = |script: &str, limit| lab.run_in("n1", &["/bin/sh", "-c", script], limit);
     let output = run("cat /proc/sys/kernel/hostname; echo oh >&2; exit 7", LONG).unwrap();

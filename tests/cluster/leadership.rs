@@ -8,7 +8,7 @@ fn raft(bench: &Bench, node: &str) -> serde_json::Value {
 }
 
 #[lab]
-fn leadership_goes_where_an_operator_wants_it_and_no_request_of_the_packages_fails() {
+fn leadership_transfers_do_not_interrupt_packages() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token) = (bench.owner(), bench.token());
     let watch = bench.watch();
@@ -40,11 +40,11 @@ fn leadership_goes_where_an_operator_wants_it_and_no_request_of_the_packages_fai
         assert!(members.len() == 3 && members.iter().all(known), "every member's progress, by {node}: {view}");
     }
     assert_eq!((bench.owner(), bench.token()), (owner, token));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
-fn without_a_majority_nobody_is_elected_and_the_node_says_why() {
+fn an_election_without_quorum_fails_with_a_reason() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     bench.lab.power_off("n1").unwrap();
     bench.lab.power_off("n2").unwrap();
@@ -59,7 +59,7 @@ fn without_a_majority_nobody_is_elected_and_the_node_says_why() {
 }
 
 #[lab]
-fn a_lost_nodes_lease_ends_although_the_leaders_keeper_has_died_meanwhile() {
+fn a_lost_nodes_lease_expires_even_if_the_leaders_keeper_crashes() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let leader = if owner == "n1" { "n2" } else { "n1" };

@@ -10,14 +10,14 @@ use std::thread;
 use pkgctl::raft::watched::CHANGES_MAX_BYTES;
 
 use super::bench::{Bench, PATIENCE};
-use super::kv::{PLAIN, Said, ask, connect, get, plain, put, three, until_line};
+use super::kv::{PLAIN, Response, ask, connect, get, plain, put, three, until_line};
 
 /// The limits that docs/guides/kv.md documents.
 const WATCHES_MAX: usize = 128;
 const VALUE_MAX_BYTES: usize = 128 << 10;
 
 #[lab]
-fn a_watch_from_before_what_is_kept_is_told_to_read_again_and_then_goes_on() {
+fn a_watch_from_an_expired_revision_is_rejected_and_resumes_after_a_read() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let first = put(&bench, "n1", "w/first", b"1");
     let from = |after: u64| format!("GET /v1/watch/w/?after={after} HTTP/1.1");
@@ -58,7 +58,7 @@ fn a_watch_from_before_what_is_kept_is_told_to_read_again_and_then_goes_on() {
 }
 
 #[lab]
-fn a_watch_too_many_is_refused_on_its_listener_alone_until_another_ends() {
+fn the_watch_limit_applies_per_listener() {
     let Some(bench) = Bench::founded_with(&["n1"], "default", plain) else { return };
     let open = || {
         let mut watch = BufReader::new(connect(&bench, "n1", "GET /v1/watch/ HTTP/1.1", b""));
@@ -87,7 +87,7 @@ fn a_watch_too_many_is_refused_on_its_listener_alone_until_another_ends() {
 }
 
 /// Repeats a write through a follower until it succeeds. Returns the errors and the final response.
-fn until_done(bench: &Bench, node: &str, n: usize) -> (Vec<(u16, String)>, Said) {
+fn until_done(bench: &Bench, node: &str, n: usize) -> (Vec<(u16, String)>, Response) {
     let line = format!("PUT /v1/kv/dying/{n}?if_revision=0\r\nidempotency-key: {n:032x}");
     let (refusals, last) = (Cell::new(Vec::new()), Cell::new(None));
     bench.until("the request is carried out", || {
@@ -143,8 +143,12 @@ fn lose_the_leader_under_load(bench: &Bench, leader: &str, first_key: usize) -> 
         for node in others.iter() {
             let found = get(bench, node, &format!("/v1/kv/dying/{n}"));
             assert_eq!((found.status, &found.body[..]), (200, n.to_string().as_bytes()));
-            let stands = |name: &str| found.header(name).unwrap().parse::<u64>().unwrap();
-            assert_eq!((stands("x-pkgctl-created"), stands("x-pkgctl-revision")), (revision, revision), "{n}: once");
+            let header_number = |name: &str| found.header(name).unwrap().parse::<u64>().unwrap();
+            assert_eq!(
+                (header_number("x-pkgctl-created"), header_number("x-pkgctl-revision")),
+                (revision, revision),
+                "{n}: once"
+            );
         }
     }
     println!("{} requests, {refused} refusals while the leader was lost", outcomes.len());
@@ -152,7 +156,7 @@ fn lose_the_leader_under_load(bench: &Bench, leader: &str, first_key: usize) -> 
 }
 
 #[lab]
-fn a_leader_that_dies_under_passed_on_requests_leaves_answers_that_are_documented_and_can_be_asked_for_again() {
+fn forwarded_writes_can_be_retried_safely_when_the_leader_dies() {
     let Some(bench) = three() else { return };
     // Only a request that the leader has received is refused; the others wait for its successor. There may be none.
     for round in 0..5 {

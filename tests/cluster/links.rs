@@ -77,7 +77,7 @@ fn where_all_nodes_lose_the_first_network_nothing_stops() {
 
 #[lab]
 fn an_owner_that_alone_loses_the_first_network_hands_over_whether_it_leads_or_follows() {
-    let Some(bench) = with_links().map(Bench::grown) else { return };
+    let Some(bench) = with_links().map(Bench::join_all_and_run) else { return };
     let watch = bench.watch();
     for leads in [true, false] {
         let owner = bench.owner();

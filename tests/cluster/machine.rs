@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use pkgctl::lab::Stalls;
 
-use super::bench::{ALONE, DOUBLE, words_of};
+use super::bench::{ALONE, SPLIT_BRAIN, words_of};
 
 /// The panic message for the loss of acknowledged data.
 pub const LOST: &str = "something acknowledged is lost";
@@ -29,27 +29,27 @@ pub fn running_alone(lab: impl Fn()) {
 }
 
 /// Runs a lab, and retries it if it failed after a core stalled for longer than a lease tolerates. Such a stall
-/// correctly expires leases and changes leaders, which the test does not expect. [`DOUBLE`] and [`LOST`] are never
+/// correctly expires leases and changes leaders, which the test does not expect. [`SPLIT_BRAIN`] and [`LOST`] are never
 /// retried.
 fn run(lab: impl Fn()) {
     for run in 1.. {
         let stalls = Stalls::watch();
         let Err(failed) = catch_unwind(AssertUnwindSafe(&lab)) else { return };
-        let stall = stalls.take().filter(|_| run < RUNS_MAX && is_excusable(&*failed));
+        let stall = stalls.take().filter(|_| run < RUNS_MAX && is_retryable(&*failed));
         let Some(stall) = stall else { resume_unwind(failed) };
         test_support::announce(&format!("RETRIED {}: the machine stalled for {stall:?}", test_support::test_name()));
     }
 }
 
-fn is_excusable(failed: &(dyn Any + Send)) -> bool {
-    words_of(failed).is_some_and(|said| !said.contains(DOUBLE) && !said.contains(LOST))
+fn is_retryable(failed: &(dyn Any + Send)) -> bool {
+    words_of(failed).is_some_and(|said| !said.contains(SPLIT_BRAIN) && !said.contains(LOST))
 }
 
 #[test]
-fn no_machine_excuses_two_owners_or_a_loss() {
+fn split_brain_and_data_loss_are_never_retried() {
     let failure = |assertion: fn()| catch_unwind(assertion).expect_err("it fails");
-    assert!(is_excusable(&*failure(|| assert_eq!(1, 2, "the same process"))));
-    assert!(is_excusable(&*failure(|| panic!("waited in vain"))));
-    assert!(!is_excusable(&*failure(|| assert_eq!(1, 0, "{DOUBLE}"))));
-    assert!(!is_excusable(&*failure(|| assert_eq!("7", "8", "{LOST}"))));
+    assert!(is_retryable(&*failure(|| assert_eq!(1, 2, "the same process"))));
+    assert!(is_retryable(&*failure(|| panic!("waited in vain"))));
+    assert!(!is_retryable(&*failure(|| assert_eq!(1, 0, "{SPLIT_BRAIN}"))));
+    assert!(!is_retryable(&*failure(|| assert_eq!("7", "8", "{LOST}"))));
 }

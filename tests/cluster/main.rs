@@ -16,40 +16,41 @@ mod agents;
 mod backup;
 mod bench;
 mod blocking;
+mod bootstrap;
 mod checks;
 mod cloud;
-mod crowds;
+mod control_scripts;
 mod definitions;
 mod demo;
 mod description;
 mod doctor;
-mod entering;
-mod everywhere;
+mod every_node;
 mod fencing;
 mod filesystem;
 mod firewalls;
 mod gateway;
-mod harmless;
 mod history;
 mod hostile;
 mod imports;
+mod interface_changes;
 mod introduction;
 mod keep_running;
 mod keys;
 mod kv;
-mod kv_verbs;
+mod kv_commands;
 mod lab;
 mod lab_exclusive;
 mod leadership;
 mod limits;
 mod links;
 mod machine;
+mod many_packages;
 mod membership;
 mod metrics;
+mod mistakes;
 #[path = "../support/namespaces.rs"]
 mod namespaces;
-mod notices;
-mod ordinary;
+mod notifications;
 mod outages;
 mod owed_stops;
 mod page;
@@ -64,7 +65,6 @@ mod raft_store_rows;
 mod raft_stores;
 mod readiness;
 mod recovery;
-mod refusals;
 mod releases;
 mod reloads;
 mod remote;
@@ -76,7 +76,6 @@ mod retries;
 mod secrets;
 mod serving;
 mod shutdowns;
-mod silence;
 mod standalone;
 mod status_codes;
 mod status_listener;
@@ -87,16 +86,17 @@ mod switchovers;
 mod templates;
 mod tolerance;
 mod tuning;
+mod unresponsive_owners;
 mod updates;
 mod upgrades;
-mod verbs;
+mod validation;
 mod warnings;
 mod watchdog;
 mod witness;
 
 use std::time::Duration;
 
-use bench::{Bench, Healed};
+use bench::{Answer, Bench};
 use machine::LOST;
 use nix::sys::signal::Signal;
 use pkgctl::engine::Profile;
@@ -139,7 +139,7 @@ fn a_node_that_loses_power_is_replaced_and_comes_back_without_harm() {
 }
 
 #[lab]
-fn an_agent_that_is_killed_on_the_owner_disturbs_nothing() {
+fn killing_the_owners_agent_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();
@@ -147,11 +147,11 @@ fn an_agent_that_is_killed_on_the_owner_disturbs_nothing() {
     bench.whole();
     bench.still_answering(&watch, 100);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
-fn an_agent_that_is_told_to_end_on_the_leading_owner_disturbs_nothing_and_hands_leadership_over() {
+fn restarting_the_leading_owners_agent_transfers_leadership_and_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     assert_eq!(bench.leader(), owner);
@@ -162,11 +162,11 @@ fn an_agent_that_is_told_to_end_on_the_leading_owner_disturbs_nothing_and_hands_
     bench.still_answering(&watch, 300);
     assert_ne!(bench.leader(), owner);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
-fn the_loss_of_the_leader_alone_disturbs_no_package() {
+fn losing_the_leader_does_not_interrupt_packages_on_other_nodes() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     // Move the package off the leader.
     let leader = bench.leader();
@@ -178,11 +178,11 @@ fn the_loss_of_the_leader_alone_disturbs_no_package() {
     assert_ne!(owner, leader);
     let watch = bench.watch();
     bench.lab.power_off(&leader).unwrap();
-    bench.new_leader_than(&owner, &leader);
+    bench.wait_for_new_leader(&owner, &leader);
     bench.still_answering(&watch, 200);
     assert_eq!((bench.owner_by(&owner), bench.program_pid()), (owner, pid));
     assert_eq!(bench.token(), token);
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
@@ -216,17 +216,17 @@ fn an_owner_cut_off_both_ways_has_stopped_before_the_next_one_starts() {
 }
 
 #[lab]
-fn an_owner_that_is_not_heard_has_stopped_before_the_next_one_starts() {
+fn an_owner_that_cannot_send_stops_before_its_successor_starts() {
     cut(Direction::Out);
 }
 
 #[lab]
-fn an_owner_that_hears_nothing_has_stopped_before_the_next_one_starts() {
+fn an_owner_that_cannot_receive_stops_before_its_successor_starts() {
     cut(Direction::In);
 }
 
 #[lab]
-fn a_frozen_owner_is_ended_by_the_kernel_and_does_no_harm_when_it_thaws() {
+fn a_frozen_owner_is_stopped_by_the_kernel_and_is_harmless_when_it_thaws() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let watch = bench.watch();
@@ -246,9 +246,9 @@ fn a_keeper_that_is_killed_takes_its_programs_with_it_and_the_package_comes_back
     let (owner, token) = (bench.owner(), bench.token());
     let watch = bench.watch();
     bench.kill_role(&owner, "keeper");
-    bench.runs_anew(token);
-    let healed: Healed = bench.answered(&watch, Moment::now());
-    assert!(healed.token > token);
+    bench.wait_for_new_ownership(token);
+    let answer: Answer = bench.answered(&watch, Moment::now());
+    assert!(answer.token > token);
     bench.whole();
     bench.no_double_activity(watch);
 }
@@ -265,7 +265,7 @@ fn after_the_power_loss_of_all_nodes_everything_acknowledged_is_there() {
         bench.lab.power_on(node).unwrap();
     }
     bench.whole();
-    bench.runs_anew(token);
+    bench.wait_for_new_ownership(token);
     assert_eq!(bench.package()["view"]["revision"], revision, "{LOST}");
     bench.no_double_activity(watch);
 }
@@ -277,7 +277,7 @@ fn without_leases_the_observer_sees_two_nodes_acting() {
 }
 
 #[lab]
-fn small_clusters_work_and_say_what_they_cannot_survive() {
+fn a_two_node_cluster_works_and_warns_that_it_tolerates_no_failure() {
     let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
     assert!(bench.ctl("n2", &["status"]).contains("two voters: the cluster cannot tolerate a failure"));
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);

@@ -7,10 +7,10 @@ use pkgctl::lab::Direction;
 use serde_json::Value;
 
 use super::bench::Bench;
-use super::keys::only_key_becomes;
+use super::keys::wait_for_only_key;
 
 #[lab]
-fn growing_from_one_node_to_three_disturbs_nothing() {
+fn growing_from_one_node_to_three_interrupts_nothing() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.run_package(&["n1"]);
     assert!(bench.ctl("n1", &["status"]).contains("one voter: the cluster cannot tolerate a failure"));
@@ -23,7 +23,7 @@ fn growing_from_one_node_to_three_disturbs_nothing() {
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 /// A member's session; null when it has none.
@@ -33,8 +33,8 @@ pub fn session_of(bench: &Bench, name: &str) -> Value {
 }
 
 #[lab]
-fn one_of_two_lost_nodes_is_given_up_without_the_other_and_what_a_removal_waits_for_is_told() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3", "n4", "n5"]) else { return };
+fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4", "n5"]) else { return };
     ["n2", "n3", "n4", "n5"].into_iter().for_each(|node| bench.join(node));
     for node in ["n4", "n5"] {
         bench.lab.power_off(node).unwrap();
@@ -62,21 +62,21 @@ fn one_of_two_lost_nodes_is_given_up_without_the_other_and_what_a_removal_waits_
         assert!(said.contains("is removed"), "{said}");
     }
     // Each removal rotates the key, which invalidates the removed node's copy. An operator then rotates it once more.
-    only_key_becomes(&bench, 3);
+    wait_for_only_key(&bench, 3);
     bench.run_package(&["n1", "n2"]);
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
     bench.ctl("n3", &["cluster", "rotate-key"]);
-    only_key_becomes(&bench, 4);
+    wait_for_only_key(&bench, 4);
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
     bench.until("three are left and survive a failure", || {
         members().len() == 3 && bench.ctl("n1", &["status"]).contains("survives 1 failure")
     });
 }
 
 #[lab]
-fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_one() {
+fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
     ["n2", "n3", "n4"].into_iter().for_each(|node| bench.join(node));
     let id = |name: &str| {
@@ -141,7 +141,7 @@ fn a_node_that_was_cut_off_while_it_was_removed_is_told_and_comes_back_as_a_new_
 }
 
 #[lab]
-fn a_leader_that_joined_late_takes_in_a_node_that_has_nothing_yet() {
+fn a_leader_that_joined_late_admits_a_new_node() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
     for node in ["n2", "n3"] {
         bench.join(node);
@@ -160,7 +160,7 @@ fn a_leader_that_joined_late_takes_in_a_node_that_has_nothing_yet() {
 }
 
 #[lab]
-fn a_join_token_lets_one_node_in_and_no_other_under_its_name() {
+fn a_used_or_mistyped_join_token_is_rejected() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     let token = bench.join_token();
     bench.agent_up("n2");
@@ -184,7 +184,7 @@ fn a_join_token_lets_one_node_in_and_no_other_under_its_name() {
 }
 
 #[lab]
-fn operators_who_act_at_once_leave_one_owner_and_a_cluster_that_obeys() {
+fn concurrent_commands_leave_one_owner_and_a_responsive_cluster() {
     let Some(bench) = &Bench::new(&["n1", "n2", "n3"]) else { return };
     let watch = bench.watch();
     let verbs: [(&str, &[&str]); 4] = [

@@ -14,9 +14,9 @@ use super::status_listener::read_only;
 const STALL: Duration = Duration::from_millis(1100);
 
 #[lab]
-fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well() {
+fn each_fault_raises_its_alert_and_a_healthy_cluster_raises_none() {
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", read_only) else { return };
-    let bench = bench.grown();
+    let bench = bench.join_all_and_run();
     let curl = ["curl", "-s", "-g", "-m", "20"];
     let Some(prometheus) = Prometheus::start(&bench, &["n1", "n2", "n3"], "500ms", &curl) else {
         test_support::skip!("there is no Prometheus here; install prometheus and curl");
@@ -24,9 +24,9 @@ fn prometheus_raises_each_alert_by_its_fault_and_none_while_everything_is_well()
     };
     bench.until("every node is scraped", || prometheus.number("sum(up)") == Some(3.0));
     // These alerts may fire: status warns about best-effort scheduling, and other tests share the disk.
-    let lawful = ["PkgctlNeedsALook", "PkgctlDiskSlow"];
-    let unwell = || prometheus.firing().into_keys().any(|alert| !lawful.contains(&alert.as_str()));
-    bench.until("nothing is wrong", || !unwell());
+    let tolerated = ["PkgctlNeedsALook", "PkgctlDiskSlow"];
+    let has_other_alerts = || prometheus.firing().into_keys().any(|alert| !tolerated.contains(&alert.as_str()));
+    bench.until("nothing is wrong", || !has_other_alerts());
     let raises = |alert: &str| bench.until(alert, || prometheus.firing().contains_key(&format!("Pkgctl{alert}")));
 
     for _ in 0..3 {

@@ -104,7 +104,7 @@ fn a_dead_every_node_service_and_its_recovery_reach_each_webhook() {
 #[lab]
 fn the_surviving_node_reports_the_loss_of_quorum_and_its_return_after_a_reboot() {
     let Some(bench) = Bench::founded_with(&["n1", "n2"], "default", logging_quorum) else { return };
-    let bench = bench.grown();
+    let bench = bench.join_all_and_run();
     bench.lab.power_off("n2").unwrap();
     let state = bench.lab.place("n1").disk.join("var/lib/pkgctl");
     bench.until("the loss is reported and remembered", || {

@@ -105,7 +105,7 @@ fn served(bench: &Bench, node: &str) -> String {
 }
 
 #[lab]
-fn a_failover_is_watched_a_package_moved_and_a_loss_foreseen_in_a_browser() {
+fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
@@ -148,7 +148,7 @@ fn a_failover_is_watched_a_package_moved_and_a_loss_foreseen_in_a_browser() {
 
 #[lab]
 fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3"]).map(Bench::grown) else { return };
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
     browser.shows("#headline", "The only package is running");
@@ -187,7 +187,7 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
 
 #[lab]
 fn a_restart_is_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2"]).map(Bench::grown) else { return };
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2"]).map(Bench::join_all_and_run) else { return };
     // Not on the owner: Chromium aborts its requests when the addresses of its machine change.
     let address = served(&bench, "n2");
     let Some(browser) = Browser::open(&bench, "n2", &address) else { return };
@@ -210,7 +210,7 @@ fn a_restart_is_previewed_and_carried_out_in_a_browser() {
 }
 
 #[lab]
-fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
+fn the_web_ui_requires_its_session_secret_and_escapes_user_text() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let address = served(&bench, "n1");
     // Imitates other local users, cross-origin requests and DNS rebinding.
@@ -251,7 +251,7 @@ fn the_page_is_for_whoever_opened_it_and_what_users_wrote_stays_text() {
 }
 
 #[lab]
-fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
+fn viewer_and_operator_roles_are_enforced() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     let place = bench.lab.scratch().join("noc").display().to_string();
     bench.ctl("n1", &["cluster", "client", "noc", "--role", "viewer", "--out", &place]);
@@ -279,7 +279,7 @@ fn a_viewer_sees_everything_that_is_for_viewers_and_can_do_nothing() {
 }
 
 #[lab]
-fn the_page_for_looking_only_is_there_for_everybody_and_shows_no_secrets() {
+fn the_read_only_web_ui_needs_no_login_and_shows_no_secrets() {
     let Some(bench) = Bench::founded_with(&["n1"], "default", read_only) else { return };
     let file = bench.lab.scratch().join("p.toml");
     let text = "name = \"p\"\nnodes = [\"n1\"]\n\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"86399\"]\n\

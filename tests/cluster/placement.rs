@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::bench::Bench;
 
 /// Stores a package that has only a program.
-fn store(bench: &Bench, name: &str, nodes: &[&str], wishes: &str) {
-    store_program(bench, name, nodes, wishes, &["/bin/sleep", "100000"]);
+fn store(bench: &Bench, name: &str, nodes: &[&str], constraints: &str) {
+    store_program(bench, name, nodes, constraints, &["/bin/sleep", "100000"]);
 }
 
-fn store_program(bench: &Bench, name: &str, nodes: &[&str], wishes: &str, command: &[&str]) {
-    let mut text = format!("name = {name:?}\nnodes = {nodes:?}\n{wishes}\n");
+fn store_program(bench: &Bench, name: &str, nodes: &[&str], constraints: &str, command: &[&str]) {
+    let mut text = format!("name = {name:?}\nnodes = {nodes:?}\n{constraints}\n");
     write!(text, "[[resource]]\nkind = \"program\"\ncommand = {command:?}\nstop_timeout = \"200ms\"\n").unwrap();
     let file = bench.lab.scratch().join(format!("{name}.toml"));
     std::fs::write(&file, text).unwrap();
@@ -39,14 +39,14 @@ fn three() -> Option<Bench> {
 }
 
 #[lab]
-fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_again() {
+fn a_drain_matches_its_preview_and_blocks_placement_until_undrained() {
     let Some(bench) = three() else { return };
     for (name, nodes) in [("web", &["n1", "n2"][..]), ("tape", &["n1"])] {
         store(&bench, name, nodes, "");
         bench.ctl("n1", &["run", name]);
     }
-    let foreseen = bench.ctl("n2", &["plan", "--drain", "n1"]);
-    assert!(foreseen.contains("web") && foreseen.contains("tape would stay on n1"), "{foreseen}");
+    let preview = bench.ctl("n2", &["plan", "--drain", "n1"]);
+    assert!(preview.contains("web") && preview.contains("tape would stay on n1"), "{preview}");
     let file = bench.lab.scratch().join("web.toml");
     let changed = bench.ctl("n2", &["plan", "web", "-f", file.to_str().unwrap()]);
     assert!(changed.contains("no package would move"), "{changed}");
@@ -73,7 +73,7 @@ fn a_drained_node_has_what_was_foreseen_and_gets_nothing_until_it_takes_part_aga
 }
 
 #[lab]
-fn where_not_all_fit_the_important_ones_run_and_the_others_come_back_by_themselves() {
+fn priority_decides_under_low_capacity_and_displaced_packages_return() {
     let Some(bench) = three() else { return };
     for node in ["n1", "n2"] {
         bench.ctl("n1", &["node", "set", node, "memory=16"]);
@@ -116,7 +116,7 @@ fn a_node_that_leaves_moves_the_highest_priority_first() {
 }
 
 #[lab]
-fn what_stays_apart_survives_together_and_goes_home_where_it_wishes() {
+fn apart_from_is_honoured_after_a_failover() {
     let Some(bench) = three() else { return };
     store(&bench, "dns1", &["n1", "n2", "n3"], "failback = \"automatic\"\nfailback_after = \"1s\"");
     store(&bench, "dns2", &["n1", "n2", "n3"], "apart_from = [\"dns1\"]\nplacement = \"fewest\"");
@@ -130,7 +130,7 @@ fn what_stays_apart_survives_together_and_goes_home_where_it_wishes() {
 }
 
 #[lab]
-fn what_needs_a_package_follows_it_and_stops_before_it() {
+fn dependents_follow_their_base_and_stop_before_it() {
     let Some(bench) = three() else { return };
     store(&bench, "db", &["n1", "n2"], "");
     store(&bench, "exporter", &["*"], "with = [\"db\"]");
@@ -158,8 +158,8 @@ fn what_needs_a_package_follows_it_and_stops_before_it() {
     let (code, refused) = bench.try_ctl("n1", &["move", "exporter", "--to", "n1"]);
     assert!(code != 0 && refused.contains("does not run 'db', which must be on the same node"), "{refused}");
 
-    let foreseen = bench.ctl("n1", &["plan", "--lose", "n2"]);
-    assert!(["app", "db", "exporter"].iter().all(|name| foreseen.contains(name)), "{foreseen}");
+    let preview = bench.ctl("n1", &["plan", "--lose", "n2"]);
+    assert!(["app", "db", "exporter"].iter().all(|name| preview.contains(name)), "{preview}");
     bench.lab.power_off("n2").unwrap();
     bench.until("both are on the node that is left for them", || all(["n1", "n1", "n3"]));
 
@@ -173,7 +173,7 @@ fn what_needs_a_package_follows_it_and_stops_before_it() {
 }
 
 #[lab]
-fn what_somebody_works_on_is_left_alone_through_restarts_and_ends_by_itself() {
+fn maintenance_survives_restarts_and_expires_automatically() {
     let Some(bench) = three() else { return };
     let flag = bench.lab.scratch().join("flag");
     std::fs::write(&flag, "").unwrap();

@@ -18,7 +18,7 @@ impl Bench {
 }
 
 #[lab]
-fn a_program_that_does_not_stay_is_never_said_to_run_and_must_stay_in_the_foreground() {
+fn a_program_that_exits_or_daemonizes_is_never_reported_as_running() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     for (script, what) in [
@@ -40,7 +40,7 @@ fn a_program_that_does_not_stay_is_never_said_to_run_and_must_stay_in_the_foregr
 }
 
 #[lab]
-fn a_move_and_an_update_that_restarts_say_that_it_runs_only_if_it_stays() {
+fn moves_and_updates_succeed_only_if_the_program_stays_up() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     // The program exits immediately on n2.
@@ -67,7 +67,7 @@ fn a_move_and_an_update_that_restarts_say_that_it_runs_only_if_it_stays() {
 }
 
 #[lab]
-fn nothing_waits_until_a_program_is_known_to_stay_but_the_word() {
+fn the_minimum_uptime_delays_only_the_running_state() {
     let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     let events = bench.package()["events"].clone();
@@ -89,7 +89,7 @@ fn written(bench: &Bench) -> Vec<String> {
 }
 
 #[lab]
-fn a_program_opens_its_output_as_on_a_terminal_whoever_it_runs_as_and_empties_nothing() {
+fn any_user_can_reopen_stdout_without_truncating_the_log() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let script = "echo one; echo two >/dev/stdout; echo three >/proc/self/fd/1; echo four | tee /dev/stderr >/dev/null; \
                   echo five >>/dev/stderr; exec sleep 1000";
@@ -108,7 +108,7 @@ fn a_program_opens_its_output_as_on_a_terminal_whoever_it_runs_as_and_empties_no
 }
 
 #[lab]
-fn everything_that_a_program_writes_is_in_its_log_until_its_last_word_and_whoever_copies_it_may_die() {
+fn all_output_is_logged_and_the_program_survives_a_crash_of_the_output_process() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let flood = "seq 1 200000; exec sleep 1000";
     bench.run_definition(&program(&["n1"], &["/bin/sh", "-c", flood]));
@@ -138,7 +138,7 @@ fn everything_that_a_program_writes_is_in_its_log_until_its_last_word_and_whoeve
 }
 
 #[lab]
-fn every_process_and_thread_of_ours_is_called_what_it_is() {
+fn every_process_and_thread_has_a_descriptive_name() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     bench.run_definition(&definition(&bench.lab, &["n1"]));
     let mut names: Vec<String> = Vec::new();

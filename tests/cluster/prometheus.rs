@@ -41,7 +41,7 @@ impl<'a> Prometheus<'a> {
         found.then_some(Self { bench, get })
     }
 
-    fn asked(&self, path: &str) -> Value {
+    fn query(&self, path: &str) -> Value {
         let url = format!("http://{ADDRESS}/api/v1/{path}");
         let words: Vec<&str> = self.get.iter().copied().chain([url.as_str()]).collect();
         let output = self.bench.lab.run_in(CLIENT, &words, PATIENCE).unwrap();
@@ -50,13 +50,13 @@ impl<'a> Prometheus<'a> {
 
     /// The current value of a PromQL expression, if it is a number.
     pub fn number(&self, expression: &str) -> Option<f64> {
-        let answer = self.asked(&format!("query?query={expression}"));
+        let answer = self.query(&format!("query?query={expression}"));
         answer["result"][0]["value"][1].as_str()?.parse().ok().filter(|number: &f64| !number.is_nan())
     }
 
     /// The name and summary of every firing alert.
     pub fn firing(&self) -> BTreeMap<String, String> {
-        let alerts = self.asked("alerts")["alerts"].as_array().cloned().unwrap_or_default();
+        let alerts = self.query("alerts")["alerts"].as_array().cloned().unwrap_or_default();
         let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let told = |alert: &Value| (word(&alert["labels"]["alertname"]), word(&alert["annotations"]["summary"]));
         alerts.iter().filter(|alert| alert["state"] == "firing").map(told).collect()

@@ -23,7 +23,7 @@ pub enum Typed {
         on: String,
     },
     /// A program that keeps running.
-    Stays {
+    Background {
         on: String,
     },
 }
@@ -54,7 +54,7 @@ fn row(line: &str) -> Row {
         "-" => Typed::Nothing,
         "answer" => Typed::Answer,
         _ => match on.strip_suffix('&') {
-            Some(on) => Typed::Stays { on: on.trim().to_owned() },
+            Some(on) => Typed::Background { on: on.trim().to_owned() },
             None => Typed::Once { on: on.to_owned() },
         },
     };

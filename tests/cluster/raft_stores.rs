@@ -16,7 +16,7 @@ const LINE_WITHIN: Duration = Duration::from_secs(150);
 const LINKS: [&str; 6] = ["pkgctl", "lite-raft", "lite-raft-client", "pkg", "raftdb", "raftd"];
 
 /// The nodes on which a tutorial is followed.
-struct Desk {
+struct Tutorial {
     lab: Lab,
     /// Each node's name in the document and in the lab.
     nodes: Vec<(&'static str, &'static str)>,
@@ -26,7 +26,7 @@ struct Desk {
     open: Vec<(Child, ChildStdin, PathBuf)>,
 }
 
-impl Desk {
+impl Tutorial {
     /// Builds nodes that resolve each other's names and the aliases in `names`. Returns `None` if namespaces are
     /// unavailable.
     fn new(nodes: &[(&'static str, &'static str)], names: &[(&str, &str)]) -> Option<Self> {
@@ -40,14 +40,14 @@ impl Desk {
         let hosts = own.chain(names.iter().copied()).map(line).collect::<String>() + "127.0.0.1 localhost\n";
         let file = lab.scratch().join("hosts");
         std::fs::write(&file, hosts).unwrap();
-        let desk = Self { lab, nodes: nodes.to_vec(), at: BTreeMap::new(), open: Vec::new() };
+        let tutorial = Self { lab, nodes: nodes.to_vec(), at: BTreeMap::new(), open: Vec::new() };
         for node in labs.iter().copied().chain([CLIENT]) {
-            std::fs::create_dir_all(desk.home(node)).unwrap();
+            std::fs::create_dir_all(tutorial.home(node)).unwrap();
             let mount = ["mount", "--bind", file.to_str().unwrap(), "/etc/hosts"];
-            let mounted = desk.lab.run_in(node, &mount, LINE_WITHIN).unwrap();
+            let mounted = tutorial.lab.run_in(node, &mount, LINE_WITHIN).unwrap();
             assert!(mounted.success(), "{mounted:?}");
         }
-        Some(desk)
+        Some(tutorial)
     }
 
     fn home(&self, node: &str) -> PathBuf {
@@ -66,16 +66,16 @@ impl Desk {
     }
 
     /// Follows one document from its first line to its last; `between` is called before each line.
-    fn follow(&mut self, seed: &str, mut between: impl FnMut(&mut Self, &Row)) {
-        let rows = rows(seed);
-        assert!(rows.len() > 5, "tests/cluster/raft_stores.md has no table for {seed}");
+    fn follow(&mut self, heading: &str, mut between: impl FnMut(&mut Self, &Row)) {
+        let rows = rows(heading);
+        assert!(rows.len() > 5, "tests/cluster/raft_stores.md has no table for {heading}");
         for row in &rows {
             between(self, row);
             match &row.typed {
                 Typed::Nothing => {}
                 Typed::Answer => self.answer(row),
                 Typed::Once { on } => self.type_on(&self.named(on), row),
-                Typed::Stays { on } => {
+                Typed::Background { on } => {
                     for node in self.named(on) {
                         self.begin(&node, row);
                     }
@@ -137,17 +137,17 @@ impl Desk {
         let mut child = command.stdin(Stdio::piped()).stdout(file).stderr(Stdio::null()).spawn().unwrap();
         let answers = child.stdin.take().unwrap();
         self.open.push((child, answers, printed));
-        self.printed(row);
+        self.wait_for_output(row);
     }
 
     fn answer(&mut self, row: &Row) {
         let (_, answers, _) = self.open.last_mut().expect("a program asks");
         answers.write_all(format!("{}\n", row.line).as_bytes()).unwrap();
-        self.printed(row);
+        self.wait_for_output(row);
     }
 
     /// Waits until the most recently started program has printed the expected text.
-    fn printed(&self, row: &Row) {
+    fn wait_for_output(&self, row: &Row) {
         let (_, _, printed) = self.open.last().expect("a program runs");
         let text = || std::fs::read_to_string(printed).unwrap_or_default();
         let there = wait_until(PATIENCE * 2, || text().contains(&row.words).then_some(()));
@@ -162,7 +162,7 @@ impl Desk {
     }
 }
 
-impl Drop for Desk {
+impl Drop for Tutorial {
     fn drop(&mut self) {
         for (child, _, printed) in &mut self.open {
             if std::thread::panicking() {
@@ -187,43 +187,43 @@ fn row(line: &str, code: i32, words: &str) -> Row {
 fn jsimpledbs_document_can_be_followed_line_by_line() {
     let nodes = [("A", "hosta"), ("B", "hostb"), ("C", "hostc")];
     let names = [("A.A.A.A", "hosta"), ("B.B.B.B", "hostb"), ("C.C.C.C", "hostc")];
-    let Some(mut desk) = Desk::new(&nodes, &names) else { return };
-    desk.follow("JSimpleDB's Raft key/value store", |desk, row| {
+    let Some(mut tutorial) = Tutorial::new(&nodes, &names) else { return };
+    tutorial.follow("JSimpleDB's Raft key/value store", |tutorial, row| {
         if row.line.contains("raft-add nodeB") {
-            let file = |node, letter| desk.home(node).join(format!(".raft{letter}/etc/pkgctl/secret"));
-            desk.copy_secret(file("hosta", "A"), &[file("hostb", "B"), file("hostc", "C")]);
+            let file = |node, letter| tutorial.home(node).join(format!(".raft{letter}/etc/pkgctl/secret"));
+            tutorial.copy_secret(file("hosta", "A"), &[file("hostb", "B"), file("hostc", "C")]);
         }
     });
 }
 
 #[lab]
 fn raftds_document_can_be_followed_line_by_line_and_its_nodes_restart_from_their_directories() {
-    let Some(mut desk) = Desk::new(&[("A", "localhost1")], &[]) else { return };
-    desk.follow("raftd", |_, _| {});
+    let Some(mut tutorial) = Tutorial::new(&[("A", "localhost1")], &[]) else { return };
+    tutorial.follow("raftd", |_, _| {});
     // The second node stops, and restarts without prompting.
-    let home = desk.home("localhost1");
-    desk.at.insert("localhost1".to_owned(), home.join("raftd.2"));
-    let here = desk.named("A");
-    desk.type_on(&here, &row("raftd", 4, "already in use by process"));
-    desk.type_on(&here, &row("pkgctl --root . node stop", 0, "stopped"));
-    desk.begin("localhost1", &row("raftd", 0, "node localhost-4002"));
-    desk.type_on(
+    let home = tutorial.home("localhost1");
+    tutorial.at.insert("localhost1".to_owned(), home.join("raftd.2"));
+    let here = tutorial.named("A");
+    tutorial.type_on(&here, &row("raftd", 4, "already in use by process"));
+    tutorial.type_on(&here, &row("pkgctl --root . node stop", 0, "stopped"));
+    tutorial.begin("localhost1", &row("raftd", 0, "node localhost-4002"));
+    tutorial.type_on(
         &here,
         &row("for i in $(seq 100); do curl -sS -L localhost:4002/db/foo && exit; sleep 0.2; done", 0, "bar"),
     );
     // Without a terminal, the error names the required options.
-    desk.at.insert("localhost1".to_owned(), home.clone());
-    desk.type_on(&here, &row("mkdir raftd.3; cd raftd.3; raftd", 2, "--raft-addr"));
+    tutorial.at.insert("localhost1".to_owned(), home.clone());
+    tutorial.type_on(&here, &row("mkdir raftd.3; cd raftd.3; raftd", 2, "--raft-addr"));
 }
 
 #[lab]
 fn raftdbs_document_can_be_followed_line_by_line() {
     let nodes = [("01", "raft-cluster-host01"), ("02", "raft-cluster-host02"), ("03", "raft-cluster-host03")];
-    let Some(mut desk) = Desk::new(&nodes, &[]) else { return };
-    desk.follow("raftdb", |desk, row| {
+    let Some(mut tutorial) = Tutorial::new(&nodes, &[]) else { return };
+    tutorial.follow("raftdb", |tutorial, row| {
         if row.line.contains("-id node02") {
-            let file = |node: &str| desk.home(node).join(".config/pkgctl/secret");
-            desk.copy_secret(file(nodes[0].1), &[file(nodes[1].1), file(nodes[2].1)]);
+            let file = |node: &str| tutorial.home(node).join(".config/pkgctl/secret");
+            tutorial.copy_secret(file(nodes[0].1), &[file(nodes[1].1), file(nodes[2].1)]);
         }
     });
 }
@@ -231,9 +231,9 @@ fn raftdbs_document_can_be_followed_line_by_line() {
 #[lab]
 fn lite_rafts_document_can_be_followed_line_by_line() {
     let nodes = [("1", "node1"), ("2", "node2"), ("3", "node3"), ("4", "node4")];
-    let Some(mut desk) = Desk::new(&nodes, &[]) else { return };
+    let Some(mut tutorial) = Tutorial::new(&nodes, &[]) else { return };
     // Imitates lite-raft's unpacked tarball, with its programs and configuration directory.
-    let first = desk.home("node1").join("lite-raft");
+    let first = tutorial.home("node1").join("lite-raft");
     for dir in ["conf", "pkg"] {
         std::fs::create_dir_all(first.join(dir)).unwrap();
     }
@@ -241,33 +241,33 @@ fn lite_rafts_document_can_be_followed_line_by_line() {
         std::os::unix::fs::symlink(PKGCTL, first.join(link)).unwrap();
     }
     for (_, node) in nodes {
-        desk.at.insert(node.to_owned(), desk.home(node).join("lite-raft"));
+        tutorial.at.insert(node.to_owned(), tutorial.home(node).join("lite-raft"));
     }
-    std::fs::write(first.join("pkg/testpkg1.toml"), definition(&desk.lab, &["node1", "node3"])).unwrap();
+    std::fs::write(first.join("pkg/testpkg1.toml"), definition(&tutorial.lab, &["node1", "node3"])).unwrap();
     let mut members = nodes.to_vec();
     members.remove(1);
-    desk.follow("lite-raft", |desk, row| {
+    tutorial.follow("lite-raft", |tutorial, row| {
         if row.line == "./lite-raft first-boot" {
             for node in ["node2", "node3", "node4"] {
-                let to = desk.home(node);
+                let to = tutorial.home(node);
                 let copied = std::process::Command::new("cp").arg("-a").arg(&first).arg(to).status().unwrap();
                 assert!(copied.success());
             }
         }
         // node2 joins later.
-        desk.nodes =
+        tutorial.nodes =
             if matches!(&row.typed, Typed::Once { on } if on == "each") { members.clone() } else { nodes.to_vec() };
     });
-    let (here, there) = (desk.named("1"), desk.named("2"));
-    desk.type_on(&here, &row("./lite-raft first-boot", 0, "has booted before"));
-    desk.type_on(&here, &row("./lite-raft start", 0, "the node is already running"));
-    desk.type_on(&here, &row("pkgctl --root . kv list", 0, "key"));
+    let (here, there) = (tutorial.named("1"), tutorial.named("2"));
+    tutorial.type_on(&here, &row("./lite-raft first-boot", 0, "has booted before"));
+    tutorial.type_on(&here, &row("./lite-raft start", 0, "the node is already running"));
+    tutorial.type_on(&here, &row("pkgctl --root . kv list", 0, "key"));
     // A removed node learns of its removal, and is added again as a new node.
     let told = "for i in $(seq 150); do pkgctl --root . status | grep 'was removed' && exit; sleep 0.2; done; exit 1";
-    desk.type_on(&there, &row(told, 0, "was removed"));
-    desk.type_on(&here, &row("./lite-raft-client add-member node2", 0, "node2 is a voter"));
+    tutorial.type_on(&there, &row(told, 0, "was removed"));
+    tutorial.type_on(&here, &row("./lite-raft-client add-member node2", 0, "node2 is a voter"));
     // A copy of a member's directory refuses to start.
     let copied = "cp -a . ../copy && cd ../copy && sed -i s/^listen.*// etc/pkgctl/agent.toml && \
                   echo 'listen = \"10.77.0.250:7420\"' >> etc/pkgctl/agent.toml && pkgctl serve .";
-    desk.type_on(&here, &row(copied, 4, "a node must never run twice"));
+    tutorial.type_on(&here, &row(copied, 4, "a node must never run twice"));
 }

@@ -11,7 +11,7 @@ const RENUMBERED: &str = "renumbered";
 
 #[lab]
 fn a_node_that_boots_from_an_older_disk_snapshot_is_named_and_catches_up() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3"]).map(Bench::grown) else { return };
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let leader = bench.leader();
     let node = if leader == "n3" { "n2" } else { "n3" };
     let (store, snapshot) = (bench.lab.place(node).disk.join("var/lib/pkgctl"), bench.lab.scratch().join("snapshot"));
@@ -45,7 +45,7 @@ fn renumberable(place: &LabNode) -> Vec<String> {
 #[lab]
 fn force_standalone_uses_the_new_address_after_all_nodes_were_renumbered() {
     const NODES: [&str; 2] = ["n1", "n2"];
-    let Some(bench) = Bench::founded_with(&NODES, "default", renumberable).map(Bench::grown) else { return };
+    let Some(bench) = Bench::founded_with(&NODES, "default", renumberable).map(Bench::join_all_and_run) else { return };
     for node in NODES {
         bench.lab.power_off(node).unwrap();
         std::fs::write(bench.lab.place(node).disk.join(RENUMBERED), "").unwrap();

@@ -39,10 +39,10 @@ fn released_program(release: &str) -> Option<PathBuf> {
 
 /// Installs a binary by renaming, because the old one may be running.
 fn place(at: &Path, program: &Path) {
-    let beside = at.with_extension("new");
+    let temporary = at.with_extension("new");
     // Copied by another process: a parallel test could fork while we hold the file open, and executing it would fail (ETXTBSY).
-    assert!(Command::new("cp").arg(program).arg(&beside).status().unwrap().success());
-    fs::rename(&beside, at).unwrap();
+    assert!(Command::new("cp").arg(program).arg(&temporary).status().unwrap().success());
+    fs::rename(&temporary, at).unwrap();
 }
 
 fn json_of(text: &str) -> Value {
@@ -50,9 +50,9 @@ fn json_of(text: &str) -> Value {
 }
 
 /// The parts of each package's status that an upgrade must preserve, which excludes runtime state.
-fn lasting(status: &Value) -> BTreeMap<String, Value> {
+fn persistent_fields(status: &Value) -> BTreeMap<String, Value> {
     let packages = status["packages"].as_array().cloned().unwrap_or_default();
-    let lasting = |package: Value| {
+    let persistent_fields = |package: Value| {
         // Earlier releases showed secrets in the status.
         let masked = |said: &Value| serde_json::from_value::<Resource>(said["resource"].clone()).unwrap().masked();
         let resources: Vec<Resource> = package["resources"].as_array().unwrap().iter().map(masked).collect();
@@ -61,7 +61,7 @@ fn lasting(status: &Value) -> BTreeMap<String, Value> {
         let name = package["name"].as_str().unwrap().to_owned();
         (name, serde_json::json!([package["revision"], package["desired"], resources, permitted]))
     };
-    packages.into_iter().map(lasting).collect()
+    packages.into_iter().map(persistent_fields).collect()
 }
 
 #[lab]
@@ -114,7 +114,7 @@ fn stored_data_is_intact(release: &str) {
     let again = |job: &Value| job["state"] == "running" && job["token"].as_u64() > expected_token;
     bench.until("its package runs again", || again(&job(&bench.cluster())));
     let status = bench.cluster();
-    assert_eq!(lasting(&status), lasting(&expected));
+    assert_eq!(persistent_fields(&status), persistent_fields(&expected));
     let socket = bench.lab.place("n1").disk.join("run/pkgctl/api.sock").display().to_string();
     for package in expected["packages"].as_array().unwrap() {
         let url = format!("http://localhost/v1/packages/{}", package["name"].as_str().unwrap());
@@ -298,7 +298,7 @@ fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
     upgrade(&bench, "n1");
     assert_eq!((bench.owner().as_str(), bench.token(), bench.program_pid()), ("n1", token, pid));
     bench.until("every member can read more", || level(&bench) == Some(Level::PROGRAM.0.into()));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
     until_newest_level(&bench, "n3");
     for setting in newer {
         let (code, said) = define_with(&bench, setting);

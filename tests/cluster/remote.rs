@@ -22,7 +22,7 @@ pub fn remote(bench: &Bench, with: &[String], words: &[&str]) -> (i32, String) {
 }
 
 #[lab]
-fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
+fn a_remote_user_can_run_commands_until_revoked() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let alice = operator(&bench, "alice");
     let must = |words: &[&str]| {
@@ -45,7 +45,7 @@ fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
 
     // The first endpoint in the list is down.
     bench.lab.power_off("n1").unwrap();
-    bench.new_leader_than("n3", "n1");
+    bench.wait_for_new_leader("n3", "n1");
     assert!(must(&["status"]).contains("n1 is unresponsive") || must(&["status"]).contains("testpkg1"));
     assert!(must(&["halt", "testpkg1"]).contains("in the whole cluster"));
 
@@ -64,7 +64,7 @@ fn an_operator_elsewhere_does_what_a_member_can_until_revoked() {
 }
 
 #[lab]
-fn a_certificate_that_the_cluster_does_not_know_opens_nothing() {
+fn a_certificate_from_another_ca_is_rejected() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let dir = bench.lab.scratch().join("mallory");
     std::fs::create_dir(&dir).unwrap();

@@ -15,9 +15,9 @@ const KEY: &str = "load/turn";
 /// Writes one key repeatedly from a node while `act` runs. Every write must be acknowledged, and the last must be
 /// readable.
 fn under_load<T>(bench: &Bench, node: &str, act: impl FnOnce() -> T) -> T {
-    let (over, turn) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (stop, turn) = (AtomicBool::new(false), AtomicU64::new(0));
     let write = || {
-        while !over.load(Ordering::Relaxed) {
+        while !stop.load(Ordering::Relaxed) {
             let next = (turn.load(Ordering::Relaxed) + 1).to_string();
             bench.ctl(node, &["kv", "set", KEY, &next]);
             turn.fetch_add(1, Ordering::Relaxed);
@@ -27,7 +27,7 @@ fn under_load<T>(bench: &Bench, node: &str, act: impl FnOnce() -> T) -> T {
         let writing = scope.spawn(write);
         // Stop the writer even if `act` panics, or the scope would never end.
         let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(act));
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         writing.join().expect("a write was not acknowledged");
         done.unwrap_or_else(|failed| std::panic::resume_unwind(failed))
     });
@@ -48,7 +48,7 @@ fn member(bench: &Bench, by: &str, name: &str) -> Value {
 }
 
 /// Waits until a node reports that it was removed.
-fn knows_it(bench: &Bench, node: &str) {
+fn wait_until_removed(bench: &Bench, node: &str) {
     bench.until("it says that it was removed", || {
         let (code, said) = bench.try_ctl(node, &["cluster", "status"]);
         code == 0 && said.contains("was removed from cluster test")
@@ -56,11 +56,11 @@ fn knows_it(bench: &Bench, node: &str) {
 }
 
 /// Stores and runs a package with one idle program.
-fn stores(bench: &Bench, name: &str, nodes: &[&str]) {
-    stores_with(bench, name, nodes, "command = [\"/bin/sleep\", \"infinity\"]");
+fn run_sleeper(bench: &Bench, name: &str, nodes: &[&str]) {
+    run_program(bench, name, nodes, "command = [\"/bin/sleep\", \"infinity\"]");
 }
 
-fn stores_with(bench: &Bench, name: &str, nodes: &[&str], program: &str) {
+fn run_program(bench: &Bench, name: &str, nodes: &[&str], program: &str) {
     let text = format!("name = \"{name}\"\nnodes = {nodes:?}\n\n[[resource]]\nkind = \"program\"\n{program}\n");
     let file = bench.lab.scratch().join(format!("{name}.toml"));
     std::fs::write(&file, text).unwrap();
@@ -74,13 +74,12 @@ fn owner_of(bench: &Bench, package: &str) -> String {
     value["view"]["owner"].as_str().unwrap_or_default().to_owned()
 }
 
-pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_takes_its_place_and_it_comes_back_empty_as_a_new_one()
- {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3", "n4"]) else { return };
+pub(super) fn a_leading_owner_is_removed_and_replaced_under_load_and_rejoins_with_a_new_id() {
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n1", "n2"]);
-    stores(&bench, "movable", &["n3", "n2"]);
-    stores(&bench, "lonely", &["n3"]);
+    run_sleeper(&bench, "movable", &["n3", "n2"]);
+    run_sleeper(&bench, "lonely", &["n3"]);
     bench.ctl("n1", &["raft", "step-down", "--to", "n3"]);
     let old = member(&bench, "n1", "n3")["id"].as_u64().unwrap();
 
@@ -99,7 +98,7 @@ pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_tak
     assert_eq!(bench.leader(), "n3");
     let said = under_load(&bench, "n2", || bench.ctl("n3", &["cluster", "remove", "n3"]));
     assert!(said.contains("n3 is removed"), "{said}");
-    knows_it(&bench, "n3");
+    wait_until_removed(&bench, "n3");
     assert_eq!(owner_of(&bench, "movable"), "n2");
     assert!(member(&bench, "n1", "n3").is_null());
 
@@ -116,13 +115,12 @@ pub(super) fn a_leader_that_owns_packages_is_removed_under_load_another_node_tak
     assert!(member(&bench, "n1", "n3")["id"].as_u64().unwrap() > old, "under a new id");
     bench.whole();
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
-pub(super) fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_again_under_load_and_its_package_never_notices()
- {
+pub(super) fn soak_growing_to_seven_voters_and_shrinking_to_one_interrupts_nothing() {
     let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
-    let Some(bench) = Bench::unhurried(&all) else { return };
+    let Some(bench) = Bench::with_long_leases(&all) else { return };
     bench.run_package(&["n1"]);
     let (token, pid) = (bench.token(), bench.program_pid());
     let watch = bench.watch();
@@ -138,7 +136,7 @@ pub(super) fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_a
         // Remove two nodes concurrently, and then the others one at a time, preferring the leader. The owner stays.
         bench.ctl("n1", &["cluster", "remove", "n7", "--no-wait"]);
         bench.ctl("n1", &["cluster", "remove", "n6"]);
-        knows_it(&bench, "n7");
+        wait_until_removed(&bench, "n7");
         assert_eq!(voters(), 5);
         let mut left = vec!["n5", "n4", "n3", "n2"];
         while !left.is_empty() {
@@ -146,18 +144,18 @@ pub(super) fn soak_a_cluster_grows_from_one_to_seven_voters_and_shrinks_to_one_a
             let next = left.iter().position(|node| *node == leads).unwrap_or(0);
             let next = left.remove(next);
             bench.ctl("n1", &["cluster", "remove", next]);
-            knows_it(&bench, next);
+            wait_until_removed(&bench, next);
             assert_eq!(voters(), left.len() + 1);
         }
     });
     let (code, said) = bench.try_ctl("n1", &["cluster", "remove", "n1"]);
     assert!(code == 4 && said.contains("last voter"), "{code}: {said}");
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]
-fn an_owner_is_removed_and_its_package_moves_in_good_order() {
+fn removing_an_owner_moves_its_package_gracefully() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3", "n4"]) else { return };
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     let (token, watch) = (bench.token(), bench.watch());
@@ -169,18 +167,18 @@ fn an_owner_is_removed_and_its_package_moves_in_good_order() {
     let events = bench.package()["events"].as_array().cloned().unwrap_or_default();
     let last: Vec<&str> = events.iter().filter_map(|event| event["what"].as_str()).collect();
     assert!(last.contains(&"moved") && !last.contains(&"taken_over"), "{last:?}");
-    knows_it(&bench, "n2");
+    wait_until_removed(&bench, "n2");
     bench.still_answering(&watch, 50);
     bench.no_double_activity(watch);
 }
 
 #[lab]
-fn a_removal_that_cannot_go_on_has_taken_no_vote_away_says_what_it_waits_for_and_can_be_taken_back() {
+fn a_blocked_removal_keeps_the_vote_reports_why_and_can_be_undone() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     let stubborn =
         "command = [\"/bin/sh\", \"-c\", \"trap '' TERM; while :; do sleep 1; done\"]\nstop_timeout = \"600s\"";
-    stores_with(&bench, "stubborn", &["n3", "n2"], stubborn);
+    run_program(&bench, "stubborn", &["n3", "n2"], stubborn);
     let before = member(&bench, "n1", "n3");
     bench.ctl("n1", &["cluster", "remove", "n3", "--no-wait"]);
     bench.until("it is told what is waited for", || {
@@ -200,7 +198,7 @@ fn a_removal_that_cannot_go_on_has_taken_no_vote_away_says_what_it_waits_for_and
 }
 
 #[lab]
-fn a_removal_that_would_wait_for_a_voter_that_fell_silent_is_refused_before_its_session_has_ended() {
+fn a_removal_that_needs_an_unresponsive_voter_is_rejected_before_its_session_expires() {
     // With long leases, a node is unresponsive for seconds before its session expires.
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "wan", agent) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
@@ -249,7 +247,7 @@ fn agent_that_moves(place: &LabNode) -> Vec<String> {
 }
 
 #[lab]
-fn a_node_gets_another_address_by_leaving_and_joining_again_and_the_package_elsewhere_never_notices() {
+fn a_node_changes_its_address_by_rejoining_without_interrupting_packages() {
     let (nodes, other) = (["n1", "n2", "n3"], floating_address(50));
     let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(agent_that_moves).alias("n3", other)) else { return };
     let bench = Bench::founded_in(lab, &nodes, "vm").unwrap();
@@ -258,7 +256,7 @@ fn a_node_gets_another_address_by_leaving_and_joining_again_and_the_package_else
     let (token, pid) = (bench.token(), bench.program_pid());
     let watch = bench.watch();
     bench.ctl("n3", &["cluster", "remove", "n3"]);
-    knows_it(&bench, "n3");
+    wait_until_removed(&bench, "n3");
     bench.lab.power_off("n3").unwrap();
     std::fs::write(bench.lab.place("n3").disk.join("address"), other.to_string()).unwrap();
     bench.lab.power_on("n3").unwrap();
@@ -267,5 +265,5 @@ fn a_node_gets_another_address_by_leaving_and_joining_again_and_the_package_else
     assert_eq!(member(&bench, "n1", "n3")["address"], format!("{other}:7420"));
     assert!(bench.ctl("n1", &["status"]).contains("survives 1 failure"));
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }

@@ -104,12 +104,12 @@ fn replayed(restart: bool, pause: Duration, least: u64) {
 }
 
 #[lab]
-fn an_owner_that_lost_power_is_replaced_although_its_recorded_datagrams_go_on_coming() {
+fn replayed_datagrams_do_not_prevent_a_failover() {
     replayed(false, Duration::from_millis(1), 500);
 }
 
 #[lab]
-fn voters_that_restart_take_nothing_that_was_recorded_before() {
+fn restarted_voters_reject_replayed_datagrams() {
     // Replay slowly: a voter that accepted each old datagram once would extend its promise by a TTL every time.
     replayed(true, Duration::from_millis(600), 3);
 }

@@ -12,7 +12,7 @@ fn needs(bench: &Bench, file: &str) -> String {
 }
 
 #[lab]
-fn what_has_failed_on_every_node_is_tried_again_until_it_runs() {
+fn a_package_that_failed_on_every_node_is_retried_until_it_runs() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let file = bench.lab.scratch().join("testpkg1.toml");

@@ -31,7 +31,7 @@ fn slow_to_stop(name: &str, order: &[&str], stopped: &Path) -> String {
 }
 
 #[lab]
-fn nodes_that_are_all_told_to_end_stop_everything_once_and_in_good_order() {
+fn simultaneous_shutdown_stops_each_package_once_and_gracefully() {
     let nodes = ["n1", "n2", "n3"];
     let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(serve)) else { return };
     let bench = Bench::over(lab, &nodes);
@@ -77,7 +77,7 @@ fn nodes_that_are_all_told_to_end_stop_everything_once_and_in_good_order() {
 }
 
 #[lab]
-fn a_node_whose_keeper_is_stopped_is_given_nothing_more_while_it_ends() {
+fn a_node_gets_no_packages_while_its_keeper_shuts_down() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     let stopped = bench.lab.scratch().join("stopped");

@@ -10,25 +10,25 @@ use super::bench::Bench;
 use super::remote::{operator, remote};
 
 /// A subcommand's JSON output on a node, or null if there is none.
-fn told(bench: &Bench, node: &str, words: &[&str]) -> Value {
+fn json_output(bench: &Bench, node: &str, words: &[&str]) -> Value {
     let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
     let (_, said) = bench.try_ctl(node, &words);
     said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_default()
 }
 
 fn state_of(bench: &Bench, node: &str) -> String {
-    told(bench, node, &["status", "testpkg1"])["view"]["state"].as_str().unwrap_or_default().to_owned()
+    json_output(bench, node, &["status", "testpkg1"])["view"]["state"].as_str().unwrap_or_default().to_owned()
 }
 
 fn token_at(bench: &Bench, node: &str) -> u64 {
-    told(bench, node, &["status", "testpkg1"])["view"]["token"].as_u64().unwrap_or_default()
+    json_output(bench, node, &["status", "testpkg1"])["view"]["token"].as_u64().unwrap_or_default()
 }
 
 fn cluster_id(bench: &Bench, node: &str) -> String {
-    told(bench, node, &["status"])["cluster"]["id"].as_str().unwrap_or_default().to_owned()
+    json_output(bench, node, &["status"])["cluster"]["id"].as_str().unwrap_or_default().to_owned()
 }
 
-fn kept(bench: &Bench, node: &str) -> Vec<String> {
+fn removed_states(bench: &Bench, node: &str) -> Vec<String> {
     let dir = bench.lab.place(node).disk.join("var/lib/pkgctl/removed");
     let mut names: Vec<String> =
         std::fs::read_dir(dir).unwrap().map(|found| found.unwrap().file_name().into_string().unwrap()).collect();
@@ -37,14 +37,14 @@ fn kept(bench: &Bench, node: &str) -> Vec<String> {
 }
 
 /// Switches the majority off.
-fn off(bench: &Bench) {
+fn power_off_majority(bench: &Bench) {
     for node in ["n2", "n3"] {
         bench.lab.power_off(node).unwrap();
     }
 }
 
 #[lab]
-fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_with_its_writes_written_down() {
+fn a_standalone_node_runs_packages_after_confirmation_and_exports_its_data_to_rejoin() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     bench.ctl("n3", &["move", "testpkg1", "--to", "n2"]);
     bench.ctl("n1", &["kv", "set", "a/before", "1"]);
@@ -95,7 +95,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
 
     // The package starts on n1 once an operator has confirmed that n2, n3 and any unlisted nodes are off.
     let was = token_at(&bench, "n2");
-    off(&bench);
+    power_off_majority(&bench);
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "n2"]);
     assert!(code == 2 && said.contains("--yes-i-know n2") && said.contains("two nodes would write"), "{code}: {said}");
     let (code, said) = bench.try_ctl("n1", &["fence", "confirm", "n2", "--yes-i-know", "n3"]);
@@ -133,7 +133,7 @@ fn a_node_of_a_minority_goes_on_alone_once_the_others_are_off_and_comes_back_wit
     bench.whole();
     assert_eq!(cluster_id(&bench, "n1"), old);
     assert_eq!(bench.ctl("n1", &["kv", "get", "a/majority"]).trim(), "1");
-    assert_eq!(kept(&bench, "n1").len(), 2, "as a member of the old cluster, and alone");
+    assert_eq!(removed_states(&bench, "n1").len(), 2, "as a member of the old cluster, and alone");
     bench.no_double_activity(watch);
 }
 
@@ -150,15 +150,15 @@ fn fence_agent(bench: &Bench) -> PathBuf {
 }
 
 #[lab]
-fn a_member_of_the_old_cluster_joins_the_one_that_went_on_once_it_has_left_that() {
+fn a_member_leaves_the_old_cluster_and_joins_the_standalone_one() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     bench.ctl("n1", &["fence", "set", "n3", "--agent", fence_agent(&bench).to_str().unwrap(), "--unchecked"]);
     let watch = bench.watch();
-    off(&bench);
+    power_off_majority(&bench);
     bench.until("it knows that it is alone", || bench.try_ctl("n1", &["raft", "force-standalone", "--dry-run"]).0 == 0);
     bench.ctl("n1", &["raft", "force-standalone", "--yes-i-know", "test", "--fence"]);
     let awaits =
-        || told(&bench, "n1", &["status", "testpkg1"])["view"]["reason"].as_str().unwrap_or_default().to_owned();
+        || json_output(&bench, "n1", &["status", "testpkg1"])["view"]["reason"].as_str().unwrap_or_default().to_owned();
     let n3_is_off = || awaits().contains("old cluster may still run packages on n2:");
     bench.until("its device has switched n3 off", n3_is_off);
     // The fencing result survives an agent restart.
@@ -184,7 +184,7 @@ fn a_member_of_the_old_cluster_joins_the_one_that_went_on_once_it_has_left_that(
     bench.ctl("n1", &["raft", "whole", "--yes-i-know", "test"]);
     let log = bench.lab.console("n1");
     assert!(log.lines().any(|line| line.contains("root") && line.contains("will never return")), "{log}");
-    assert!(told(&bench, "n2", &["status"])["cluster"]["fallback"].is_null());
-    assert_eq!(kept(&bench, "n2").len(), 1);
+    assert!(json_output(&bench, "n2", &["status"])["cluster"]["fallback"].is_null());
+    assert_eq!(removed_states(&bench, "n2").len(), 1);
     bench.no_double_activity(watch);
 }

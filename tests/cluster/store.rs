@@ -25,7 +25,7 @@ fn on_small_disk(place: &LabNode) -> Vec<String> {
 }
 
 #[lab]
-fn a_node_whose_disk_is_full_hands_its_packages_over_and_comes_back_when_there_is_room() {
+fn a_node_with_a_full_disk_releases_its_packages_and_recovers_when_space_is_freed() {
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", on_small_disk) else { return };
     bench.join("n2");
     bench.join("n3");
@@ -53,8 +53,8 @@ fn a_node_whose_disk_is_full_hands_its_packages_over_and_comes_back_when_there_i
 }
 
 #[lab]
-fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new_node() {
-    let Some(bench) = Bench::unhurried(&["n1", "n2", "n3"]).map(Bench::grown) else { return };
+fn a_damaged_store_is_reported_with_a_remedy_and_the_node_rejoins_with_a_new_id() {
+    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let watch = bench.watch();
     bench.lab.power_off("n3").unwrap();
     let file = state(&bench, "n3").join("raft");
@@ -87,7 +87,7 @@ fn a_damaged_store_is_refused_with_what_to_do_and_a_lost_one_comes_back_as_a_new
     bench.whole();
     assert!(id(&bench).unwrap() > old, "under a new id");
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 }
 
 /// Corrupts the first bytes of every file, and returns the number of files.

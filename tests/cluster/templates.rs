@@ -97,7 +97,7 @@ pub(super) fn on(bench: &Bench, node: &str, script: &str) {
     assert_eq!(ran.code, Some(0), "{node}: {script}: {ran:?}");
 }
 
-pub(super) fn every_template_runs_as_it_stands_and_is_taken_over_by_the_standby() {
+pub(super) fn every_template_runs_unmodified_and_moves_to_the_standby() {
     let Some(bench) = Bench::founded(&NODES) else { return };
     if !bench.lab.privileged() {
         return test_support::skip!("services have users of their own, which only root can give them");

@@ -13,7 +13,7 @@ fn leases(bench: &Bench) -> Vec<u64> {
     nodes.iter().filter_map(|node| node["lease"].as_u64()).collect()
 }
 
-pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_nothing_is_disturbed() {
+pub(super) fn changing_the_lease_duration_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     if !bench.lab.realtime() {
         return test_support::skip!("short leases need SCHED_FIFO");
@@ -36,7 +36,7 @@ pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_noth
         bench.still_answering(&watch, 20);
     }
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner.clone(), token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 
     // The failover time follows the current lease duration, not the session's initial one.
     let watch = bench.watch();
@@ -50,7 +50,7 @@ pub(super) fn a_running_cluster_takes_up_shorter_leases_and_longer_ones_and_noth
 }
 
 #[lab]
-fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
+fn tune_measures_the_nodes_and_drill_tests_a_failover() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let told = bench.ctl("n1", &["tune", "--seconds", "1"]);
     for words in ["STALL", "n3", "fast", "wan      10s"] {
@@ -73,7 +73,7 @@ fn what_the_machines_bear_is_measured_and_a_failover_rehearsed() {
     assert_eq!(bench.token(), token);
     let (code, said) = bench.try_ctl("n3", &["drill", "testpkg1", "--yes-i-know", "testpkg1", "--target", "1ms"]);
     assert!(code == 1 && said.contains("NOT within"), "{code}: {said}");
-    // A longer lease can be applied even after such a short measurement.
+    // A longer lease is applied regardless of the measurement.
     let said = bench.ctl("n1", &["tune", "--seconds", "1", "--apply", "vm"]);
     assert!(said.contains("the lease duration is now 4s on every node"), "{said}");
     assert_eq!(leases(&bench), [4000; 3]);

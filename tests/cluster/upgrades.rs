@@ -38,9 +38,9 @@ fn agent_from_disk(place: &LabNode) -> Vec<String> {
 
 /// Installs a program as package managers do: under a temporary name, followed by a rename.
 fn install(from: &Path, at: &Path) {
-    let beside = at.with_extension("new");
-    fs::copy(from, &beside).unwrap();
-    fs::rename(&beside, at).unwrap();
+    let temporary = at.with_extension("new");
+    fs::copy(from, &temporary).unwrap();
+    fs::rename(&temporary, at).unwrap();
 }
 
 fn local(bench: &Bench, node: &str, key: &str) -> String {
@@ -75,9 +75,9 @@ fn next_program(bench: &Bench) -> PathBuf {
 }
 
 #[lab]
-fn agent_and_keeper_of_a_busy_owner_are_upgraded_and_nobody_notices() {
+fn upgrading_a_busy_owners_agent_and_keeper_interrupts_nothing() {
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", agent_from_disk) else { return };
-    let bench = bench.grown();
+    let bench = bench.join_all_and_run();
     let next = next_version();
     let program = next_program(&bench);
 
@@ -96,7 +96,7 @@ fn agent_and_keeper_of_a_busy_owner_are_upgraded_and_nobody_notices() {
         "each keeper is the process that it was"
     );
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
-    bench.nothing_failed(watch);
+    bench.assert_no_failed_probes(watch);
 
     // The new keeper can stop and start the resources that it inherited.
     bench.ctl("n2", &["move", "testpkg1", "--to", "n2"]);
@@ -119,7 +119,7 @@ esac
 "#;
 
 #[lab]
-fn what_scripts_have_left_what_runs_on_every_node_and_what_is_mounted_outlive_the_keepers_program() {
+fn script_daemons_every_node_programs_and_mounts_survive_a_keeper_upgrade() {
     let Some(bench) = Bench::founded_with(&["n1"], "default", agent_from_disk) else { return };
     let disk = match SharedDisk::make(&bench.lab.scratch().join("image")) {
         Ok(disk) => disk,

@@ -17,7 +17,7 @@ fn shell(bench: &Bench, node: &str, line: &str) {
 }
 
 #[lab]
-fn a_package_that_nobody_could_take_over_is_told_until_a_node_may() {
+fn status_warns_while_a_package_has_no_standby() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     assert!(!warnings(&bench, "n3").contains("no standby"), "{}", warnings(&bench, "n3"));
     bench.ctl("n1", &["stop", "testpkg1", "--node", "n2"]);
@@ -37,7 +37,7 @@ fn a_package_that_nobody_could_take_over_is_told_until_a_node_may() {
 }
 
 #[lab]
-fn an_address_that_another_machine_has_too_is_told_by_every_node_until_it_has_gone() {
+fn an_address_conflict_is_reported_until_it_is_resolved() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.join("n2");
     bench.run_package(&["n1", "n2"]);

@@ -13,7 +13,7 @@ fn with_a_watchdog(place: &LabNode) -> Vec<String> {
 }
 
 #[lab]
-fn a_watchdog_that_is_configured_and_not_there_stops_nothing_and_is_shown() {
+fn a_missing_watchdog_is_reported_and_stops_nothing() {
     let Some(bench) = Bench::founded_with(&["n1"], "default", with_a_watchdog) else { return };
     bench.until("the log says so", || bench.ctl("n1", &["status"]).contains("n1 cannot use its watchdog"));
     let shown = bench.ctl("n1", &["cluster", "status"]);

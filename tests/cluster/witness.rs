@@ -67,12 +67,12 @@ fn pair_and_witness(round_trip: Duration) -> Option<Bench> {
 }
 
 /// Waits until one of the two machines leads.
-fn led_from_near(bench: &Bench) {
+fn wait_for_non_witness_leader(bench: &Bench) {
     bench.until("a near node leads", || ["n1", "n2"].contains(&bench.leader().as_str()));
 }
 
 /// Asserts that the witness runs no fork server and no privileged process.
-fn does_little(bench: &Bench) {
+fn assert_unprivileged(bench: &Bench) {
     for process in bench.lab.processes("w1").unwrap() {
         assert!(!process.argv.iter().any(|word| word == "leash"), "{process:?}");
         let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid)).unwrap_or_default();
@@ -93,7 +93,7 @@ fn two_machines_and_a_far_witness_survive_the_loss_of_any_one() {
     let file = bench.lab.scratch().join("web.toml");
     let said = bench.ctl("n2", &["new", "web", "--unit", "web", "-f", file.to_str().unwrap()]);
     assert!(said.contains("with nodes n1, n2\n"), "{said}");
-    does_little(&bench);
+    assert_unprivileged(&bench);
     for lost in ["w1", "n1", "n2"] {
         let (owner, token, watch) = (bench.owner(), bench.token(), bench.watch());
         let at = bench.lab.power_off(lost).unwrap();
@@ -101,7 +101,7 @@ fn two_machines_and_a_far_witness_survive_the_loss_of_any_one() {
             bench.answered_elsewhere(&watch, at, &owner);
         }
         bench.still_answering(&watch, 50);
-        led_from_near(&bench);
+        wait_for_non_witness_leader(&bench);
         let near = if lost == "n1" { "n2" } else { "n1" };
         bench.ctl(near, &["kv", "set", "lost", lost]);
         let outage = bench.outage(watch);
@@ -126,7 +126,7 @@ fn a_witness_is_given_no_package_and_hands_leadership_back() {
     let before = term();
     bench.try_ctl("n1", &["raft", "step-down", "--to", "w1"]);
     bench.until("others were elected", || term() > before);
-    led_from_near(&bench);
+    wait_for_non_witness_leader(&bench);
     let events: Value = serde_json::from_str(&bench.ctl("n1", &["status", "--json"])).unwrap();
     assert_eq!(events["cluster"]["survives"], 1, "{events}");
 }
@@ -247,7 +247,7 @@ fn outages(bench: &Bench, rounds: usize) -> Vec<Duration> {
     all
 }
 
-pub(super) fn outages_of_a_pair_with_a_far_witness_beside_those_of_three_near_nodes() {
+pub(super) fn outages_of_a_pair_with_a_distant_witness_and_of_three_local_nodes() {
     const ROUNDS: usize = 7;
     let Some(near) = Bench::new(&["n1", "n2", "n3"]).map(|bench| outages(&bench, ROUNDS)) else { return };
     let far = pair_and_witness(FAR).map(|bench| outages(&bench, ROUNDS)).unwrap_or_default();

@@ -19,7 +19,7 @@ fn corpus(name: &str) -> PathBuf {
 }
 
 /// The paths and contents of a parser's corpus files.
-fn kept(name: &str) -> Vec<(String, Vec<u8>)> {
+fn corpus_files(name: &str) -> Vec<(String, Vec<u8>)> {
     let Ok(found) = std::fs::read_dir(corpus(name)) else { return Vec::new() };
     let files = found.map(|entry| entry.unwrap().path());
     let mut kept: Vec<_> = files.map(|path| (path.display().to_string(), std::fs::read(&path).unwrap())).collect();
@@ -35,10 +35,10 @@ fn feed(input: &Input, what: &str, bytes: &[u8]) -> bool {
     })
 }
 
-fn stand(name: &str) {
+fn exercise(name: &str) {
     let input = named(name);
     let seeds = (input.seeds)().into_iter().enumerate().map(|(at, seed)| (format!("seed {at}"), seed));
-    let known: Vec<_> = seeds.chain(kept(name)).collect();
+    let known: Vec<_> = seeds.chain(corpus_files(name)).collect();
     let understood = known.iter().filter(|(what, bytes)| feed(input, what, bytes)).count();
     eprintln!("{name}: {understood} of {} known inputs are understood", known.len());
     assert!(4 * understood >= known.len().max(1), "only {understood} of {} were understood at all", known.len());
@@ -55,7 +55,7 @@ macro_rules! inputs {
     ($($test:ident: $name:literal,)*) => {
         $(#[test]
         fn $test() {
-            stand($name);
+            exercise($name);
         })*
 
         const TESTED: &[&str] = &[$($name),*];
@@ -63,24 +63,24 @@ macro_rules! inputs {
 }
 
 inputs! {
-    any_datagram_is_borne: "datagram",
-    any_frame_and_message_is_borne_by_the_keeper: "keeper",
-    any_packet_is_borne_by_a_leash: "leash",
-    any_call_of_a_member_is_borne: "peer",
-    any_word_of_a_joiner_is_borne: "join",
-    any_word_of_a_stranger_without_the_secret_is_borne: "introduction",
-    any_token_is_borne: "token",
-    any_certificate_and_request_is_borne: "certificate",
-    any_bytes_are_borne_by_the_api: "http",
-    any_request_is_borne_by_the_api: "request",
-    any_package_file_is_read_or_refused_with_its_places: "package",
-    any_configuration_is_read_or_refused_with_its_places: "config",
+    malformed_datagram_does_not_panic: "datagram",
+    malformed_keeper_input_does_not_panic: "keeper",
+    malformed_leash_packet_does_not_panic: "leash",
+    malformed_peer_call_does_not_panic: "peer",
+    malformed_join_message_does_not_panic: "join",
+    introduction_without_the_secret_is_rejected: "introduction",
+    malformed_token_does_not_panic: "token",
+    malformed_certificate_or_signing_request_does_not_panic: "certificate",
+    malformed_http_causes_no_server_error: "http",
+    malformed_query_or_body_causes_no_server_error: "request",
+    any_package_file_parses_or_has_errors_with_positions: "package",
+    any_configuration_parses_or_has_errors_with_positions: "config",
     any_command_leaves_the_state_consistent: "command",
-    any_record_is_borne: "record",
-    any_snapshot_is_borne: "snapshot",
-    any_damage_of_a_store_is_refused_or_changes_nothing: "store",
-    any_word_of_the_kernel_is_borne: "netlink",
-    any_frame_of_a_neighbour_is_borne: "neighbour",
+    malformed_record_does_not_panic: "record",
+    malformed_snapshot_does_not_panic: "snapshot",
+    store_damage_is_detected_or_harmless: "store",
+    malformed_netlink_message_does_not_panic: "netlink",
+    malformed_neighbour_frame_does_not_panic: "neighbour",
     any_keepalived_file_is_imported_or_refused: "keepalived",
     any_pacemaker_file_is_imported_or_refused: "pacemaker",
     any_serviceguard_file_is_imported_or_refused: "serviceguard",
@@ -97,12 +97,12 @@ fn every_input_is_a_test_here_and_a_fuzz_target() {
 }
 
 #[test]
-fn kept_inputs_belong_to_an_input_and_are_small() {
+fn corpus_files_belong_to_an_input_and_are_small() {
     const BYTES_MAX: usize = 4 << 10;
     for folder in std::fs::read_dir(corpus("")).unwrap() {
         let name = folder.unwrap().file_name().into_string().unwrap();
         assert!(ALL.iter().any(|input| input.name == name), "corpus/{name} belongs to nothing");
-        for (file, bytes) in kept(&name) {
+        for (file, bytes) in corpus_files(&name) {
             assert!(bytes.len() <= BYTES_MAX, "{file} has {} bytes", bytes.len());
         }
     }

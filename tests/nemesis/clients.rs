@@ -9,16 +9,16 @@ use pkgctl::api::types::{DefineRequest, PackageDetail};
 use pkgctl::lab::Moment;
 use pkgctl::package::Package;
 
-use crate::asker::{Asker, Said};
-use crate::bell::Bell;
-use crate::field::{Field, NODES, REGISTERS};
-use crate::history::{Op, Outcome, Value, What};
+use crate::api_client::{ApiClient, Response};
+use crate::history::{Op, OpKind, Outcome, Value};
+use crate::latch::Latch;
+use crate::testbed::{NODES, REGISTERS, Testbed};
 use test_support::Random;
 
 /// The number of concurrent register clients. The checks could handle more, but the machine is shared.
 pub const CLIENTS: usize = 4;
 /// After this timeout, a request's outcome is unknown.
-pub const ASK_WITHIN: Duration = Duration::from_secs(4);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longest time between two requests of a client, in milliseconds.
 const THINK_MAX_MS: u64 = 250;
 
@@ -38,36 +38,38 @@ pub fn registers() -> [&'static str; 4] {
 }
 
 /// Reads a register linearizably through a node.
-pub fn read(field: &Field, asker: &Asker, node: &str, register: &str) -> Option<(Value, PackageDetail)> {
+pub fn read(testbed: &Testbed, api: &ApiClient, node: &str, register: &str) -> Option<(Value, PackageDetail)> {
     let path = format!("/v1/packages/{register}");
-    let Said::Answer { status: 200, body } = asker.ask(&field.socket(node), "GET", &path, None) else { return None };
+    let Response::Answer { status: 200, body } = api.request(&testbed.socket(node), "GET", &path, None) else {
+        return None;
+    };
     let detail: PackageDetail = serde_json::from_slice(&body).expect("an answer that can be read");
     Some((detail.definition.description.parse().expect("a value"), detail))
 }
 
-fn outcome(said: &Said) -> Outcome {
-    match said {
-        Said::Answer { status: 200, .. } => Outcome::Done,
-        Said::Answer { status: 409, body } if String::from_utf8_lossy(body).contains("\"revision_moved\"") => {
+fn outcome(response: &Response) -> Outcome {
+    match response {
+        Response::Answer { status: 200, .. } => Outcome::Done,
+        Response::Answer { status: 409, body } if String::from_utf8_lossy(body).contains("\"revision_moved\"") => {
             Outcome::Refused
         }
         // 500 means that the node has failed, and 504 explicitly reports an unknown outcome.
-        Said::Answer { status: 500 | 504, .. } | Said::Lost => Outcome::Open,
-        Said::Answer { .. } | Said::Unsent => Outcome::NotTaken,
+        Response::Answer { status: 500 | 504, .. } | Response::Lost => Outcome::Open,
+        Response::Answer { .. } | Response::Unsent => Outcome::NotTaken,
     }
 }
 
 /// Reads and writes registers until `stop` is set.
-pub fn use_registers(field: &Field, client: usize, values: &Values, mut random: Random, bell: &Bell) -> Vec<Op> {
-    let asker = Asker::new(ASK_WITHIN);
+pub fn use_registers(testbed: &Testbed, client: usize, values: &Values, mut random: Random, stop: &Latch) -> Vec<Op> {
+    let api = ApiClient::new(REQUEST_TIMEOUT);
     let mut ops = Vec::new();
-    while !bell.wait(Duration::from_millis(random.below(THINK_MAX_MS))) {
+    while !stop.wait(Duration::from_millis(random.below(THINK_MAX_MS))) {
         let node = NODES[random.index(NODES.len())];
         let register = registers()[random.index(registers().len())];
         let op = |invoked, what, returned| Op { client, node, register, invoked, returned, what };
         let invoked = Moment::now();
-        let Some((from, detail)) = read(field, &asker, node, register) else { continue };
-        ops.push(op(invoked, What::Read(from), Some(Moment::now())));
+        let Some((from, detail)) = read(testbed, &api, node, register) else { continue };
+        ops.push(op(invoked, OpKind::Read(from), Some(Moment::now())));
         if random.chance(400) {
             continue;
         }
@@ -78,10 +80,10 @@ pub fn use_registers(field: &Field, client: usize, values: &Values, mut random: 
         let request = DefineRequest { definition, replaces: Some(detail.view.revision) };
         let body = serde_json::to_vec(&request).expect("a definition can be written");
         let invoked = Moment::now();
-        let said = asker.ask(&field.socket(node), "PUT", &format!("/v1/packages/{register}"), Some(body));
-        let outcome = outcome(&said);
+        let response = api.request(&testbed.socket(node), "PUT", &format!("/v1/packages/{register}"), Some(body));
+        let outcome = outcome(&response);
         let returned = (outcome != Outcome::Open).then(Moment::now);
-        ops.push(Op { client, node, register, invoked, returned, what: What::Write { from, to, outcome } });
+        ops.push(Op { client, node, register, invoked, returned, what: OpKind::Write { from, to, outcome } });
     }
     ops
 }
@@ -92,17 +94,17 @@ pub enum Stored {
     /// Acknowledged, so the package must exist.
     Yes,
     /// The outcome is unknown.
-    Perhaps,
+    Unknown,
     /// Rejected or deleted, so the package must not exist.
     No,
 }
 
 /// Stores new packages until `stop` is set.
-pub fn store_packages(field: &Field, round: usize, mut random: Random, bell: &Bell) -> BTreeMap<String, Stored> {
-    let asker = Asker::new(ASK_WITHIN);
+pub fn store_packages(testbed: &Testbed, round: usize, mut random: Random, stop: &Latch) -> BTreeMap<String, Stored> {
+    let api = ApiClient::new(REQUEST_TIMEOUT);
     let mut stored = BTreeMap::new();
     for number in 0.. {
-        if bell.wait(Duration::from_millis(200 + random.below(2 * THINK_MAX_MS))) {
+        if stop.wait(Duration::from_millis(200 + random.below(2 * THINK_MAX_MS))) {
             break;
         }
         let name = format!("kept-{round}-{number}");
@@ -112,10 +114,10 @@ pub fn store_packages(field: &Field, round: usize, mut random: Random, bell: &Be
         let definition = pkgctl::package::parse("kept.toml", &text).expect("a good package file");
         let body = serde_json::to_vec(&DefineRequest { definition, replaces: None }).expect("it can be written");
         let node = NODES[random.index(NODES.len())];
-        let said = asker.ask(&field.socket(node), "PUT", &format!("/v1/packages/{name}"), Some(body));
-        let known = match outcome(&said) {
+        let response = api.request(&testbed.socket(node), "PUT", &format!("/v1/packages/{name}"), Some(body));
+        let known = match outcome(&response) {
             Outcome::Done => Stored::Yes,
-            Outcome::Open => Stored::Perhaps,
+            Outcome::Open => Stored::Unknown,
             Outcome::Refused | Outcome::NotTaken => Stored::No,
         };
         stored.insert(name, known);

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use pkgctl::lab::Direction;
 
-use crate::field::{NODES, PACKAGES, SMALL};
+use crate::testbed::{NODES, PACKAGES, SMALL};
 use test_support::Random;
 
 /// A selection of a node's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum ProcessGroup {
     Agent,
     Keeper,
     AgentAndKeeper,
@@ -25,8 +25,8 @@ pub enum Whom {
 pub enum Fault {
     /// These nodes lose power together.
     PowerOff(Vec<&'static str>),
-    Kill(&'static str, Whom),
-    Pause(&'static str, Whom),
+    Kill(&'static str, ProcessGroup),
+    Pause(&'static str, ProcessGroup),
     Cut(&'static str, Direction),
     /// These two nodes cannot reach each other, but all others reach both.
     Apart(&'static str, &'static str),
@@ -62,8 +62,15 @@ fn direction(random: &mut Random) -> Direction {
     [Direction::Both, Direction::In, Direction::Out][random.index(3)]
 }
 
-fn whom(random: &mut Random) -> Whom {
-    let all = [Whom::Agent, Whom::Keeper, Whom::AgentAndKeeper, Whom::Leashes, Whom::Ours, Whom::Everything];
+fn group(random: &mut Random) -> ProcessGroup {
+    let all = [
+        ProcessGroup::Agent,
+        ProcessGroup::Keeper,
+        ProcessGroup::AgentAndKeeper,
+        ProcessGroup::Leashes,
+        ProcessGroup::Ours,
+        ProcessGroup::Everything,
+    ];
     all[random.index(all.len())]
 }
 
@@ -82,8 +89,8 @@ fn draw(random: &mut Random) -> Fault {
         10..13 => Fault::PowerOff(several(random, 2)),
         13..15 => Fault::PowerOff(several(random, 3)),
         15..18 => Fault::PowerOff(NODES.to_vec()),
-        18..28 => Fault::Kill(node(random), whom(random)),
-        28..42 => Fault::Pause(node(random), whom(random)),
+        18..28 => Fault::Kill(node(random), group(random)),
+        28..42 => Fault::Pause(node(random), group(random)),
         42..54 => Fault::Cut(node(random), direction(random)),
         54..62 => {
             let pair = several(random, 2);
@@ -128,7 +135,7 @@ impl Fault {
     pub fn touches(&self) -> Vec<&'static str> {
         match self {
             Fault::PowerOff(nodes) => nodes.clone(),
-            Fault::Kill(_, Whom::Agent) | Fault::StepDown | Fault::KillLeader => Vec::new(),
+            Fault::Kill(_, ProcessGroup::Agent) | Fault::StepDown | Fault::KillLeader => Vec::new(),
             Fault::Kill(node, _)
             | Fault::Pause(node, _)
             | Fault::Cut(node, _)

@@ -23,7 +23,7 @@ pub enum Outcome {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub enum What {
+pub enum OpKind {
     Read(Value),
     Write { from: Value, to: Value, outcome: Outcome },
 }
@@ -38,15 +38,15 @@ pub struct Op {
     pub invoked: Moment,
     /// When the response arrived, or `None` for an open write.
     pub returned: Option<Moment>,
-    pub what: What,
+    pub what: OpKind,
 }
 
 impl Op {
     /// The old value, new value and outcome, if this is a write.
     pub fn write(&self) -> Option<(Value, Value, Outcome)> {
         match self.what {
-            What::Read(_) => None,
-            What::Write { from, to, outcome } => Some((from, to, outcome)),
+            OpKind::Read(_) => None,
+            OpKind::Write { from, to, outcome } => Some((from, to, outcome)),
         }
     }
 }

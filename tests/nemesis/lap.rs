@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use pkgctl::lab::{Moment, Stalls, wait_until};
 
-use crate::asker::Asker;
-use crate::bell::Bell;
-use crate::check::activity::{LOOK_EVERY, Start, Watch};
-use crate::check::kept::Kept;
+use crate::api_client::ApiClient;
+use crate::check::activity::{CHECK_EVERY, Instance, Watch};
+use crate::check::durability::ExpectedState;
 use crate::check::{alive, idle, linear};
-use crate::clients::{ASK_WITHIN, CLIENTS, Stored, Values, read, registers, store_packages, use_registers};
+use crate::clients::{CLIENTS, REQUEST_TIMEOUT, Stored, Values, read, registers, store_packages, use_registers};
 use crate::fault::{Fault, Planned, plan};
-use crate::field::{Field, NODES};
 use crate::history::{Op, Value};
+use crate::latch::Latch;
 use crate::nemesis::{Nemesis, steps};
 use crate::operators;
+use crate::testbed::{NODES, Testbed};
 use crate::timeline::Timeline;
 use crate::totals::{Failure, Totals};
 use test_support::Random;
@@ -39,7 +39,7 @@ pub enum Faults {
 }
 
 #[derive(Clone, Debug)]
-pub struct Course {
+pub struct LapSettings {
     pub rounds: usize,
     /// No round starts after this much time.
     pub time: Duration,
@@ -47,19 +47,19 @@ pub struct Course {
     /// Whether leases are enforced. If not, the checks must detect a split-brain.
     pub leased: bool,
     /// Whether every step is printed as it is done.
-    pub loud: bool,
+    pub verbose: bool,
 }
 
 /// The state of a running lap.
 struct Lap<'a> {
-    field: &'a Field,
-    asker: &'a Asker,
+    testbed: &'a Testbed,
+    api: &'a ApiClient,
     timeline: &'a Timeline,
     stalls: &'a Stalls,
     watches: &'a Mutex<Vec<Watch>>,
     totals: &'a mut Totals,
     values: Values,
-    kept: Kept,
+    expected: ExpectedState,
     /// By register: the value at the beginning of the next window, and open writes that may take effect in it.
     registers: BTreeMap<&'static str, (Value, Vec<Op>)>,
     /// The operations of the last window, for failure reports.
@@ -67,99 +67,99 @@ struct Lap<'a> {
 }
 
 /// Runs one lap. Returns `false` if namespaces are unavailable. On failure, the logs are saved.
-pub fn run(seed: u64, course: &Course, totals: &mut Totals) -> Result<bool, Failure> {
+pub fn run(seed: u64, settings: &LapSettings, totals: &mut Totals) -> Result<bool, Failure> {
     let stalls = Stalls::watch();
-    let timeline = Timeline::new(course.loud);
-    let asker = Asker::new(ASK_WITHIN);
+    let timeline = Timeline::new(settings.verbose);
+    let api = ApiClient::new(REQUEST_TIMEOUT);
     let lab = |e: anyhow::Error| Failure::of("lab")(format!("seed {seed}: {e:#}"));
-    let Some((field, mut random)) = healthy(seed, course, &asker, &timeline, &stalls)? else { return Ok(false) };
-    timeline.say(format!("seed {seed}: {} packages run on {} nodes", field.targets.len(), NODES.len()));
+    let Some((testbed, mut random)) = healthy(seed, settings, &api, &timeline, &stalls)? else { return Ok(false) };
+    timeline.log(format!("seed {seed}: {} packages run on {} nodes", testbed.targets.len(), NODES.len()));
     totals.laps += 1;
-    let watch = |target| Watch::start(&field.lab, target).map_err(lab);
-    let watches = Mutex::new(field.targets.iter().map(watch).collect::<Result<Vec<_>, _>>()?);
+    let watch = |target| Watch::start(&testbed.lab, target).map_err(lab);
+    let watches = Mutex::new(testbed.targets.iter().map(watch).collect::<Result<Vec<_>, _>>()?);
     let mut lap = Lap {
-        field: &field,
-        asker: &asker,
+        testbed: &testbed,
+        api: &api,
         timeline: &timeline,
         stalls: &stalls,
         watches: &watches,
         totals,
         values: Values::default(),
-        kept: Kept::default(),
+        expected: ExpectedState::default(),
         registers: registers().into_iter().map(|register| (register, (0, Vec::new()))).collect(),
         history: Vec::new(),
     };
-    let bell = Bell::default();
+    let stop = Latch::default();
     let outcome = thread::scope(|scope| {
-        let recorder = scope.spawn(|| record(&field, &watches, &bell));
-        let outcome = lap.rounds(&mut random, course, &|| recorder.is_finished());
-        bell.ring();
+        let recorder = scope.spawn(|| record(&testbed, &watches, &stop));
+        let outcome = lap.rounds(&mut random, settings, &|| recorder.is_finished());
+        stop.set();
         // A split-brain takes precedence, because it may have caused other failures.
         recorder.join().expect("the recorder does not panic").and(outcome)
     });
-    lap.totals.answered += look_at(&watches).iter().map(|watch| watch.answered).sum::<usize>();
+    lap.totals.answered += lock(&watches).iter().map(|watch| watch.answered).sum::<usize>();
     let history = std::mem::take(&mut lap.history);
-    outcome.map(|()| true).map_err(|failure| kept_for_reading(&field, &timeline, &history, seed, failure))
+    outcome.map(|()| true).map_err(|failure| save_diagnostics(&testbed, &timeline, &history, seed, failure))
 }
 
 /// Builds a cluster in which every package runs, and returns it with the random generator. If that fails during a
 /// machine stall, starts again from the same seed. Returns `None` if namespaces are unavailable.
 fn healthy(
     seed: u64,
-    course: &Course,
-    asker: &Asker,
+    settings: &LapSettings,
+    api: &ApiClient,
     timeline: &Timeline,
     stalls: &Stalls,
-) -> Result<Option<(Field, Random)>, Failure> {
+) -> Result<Option<(Testbed, Random)>, Failure> {
     let lab = Failure::of("lab");
     for attempt in 1.. {
         let mut random = Random::new(seed);
-        let built = Field::build(&mut random, course.leased).map_err(|e| lab(format!("seed {seed}: {e:#}")))?;
-        let Some(field) = built else { return Ok(None) };
+        let built = Testbed::build(&mut random, settings.leased).map_err(|e| lab(format!("seed {seed}: {e:#}")))?;
+        let Some(testbed) = built else { return Ok(None) };
         stalls.forget();
-        let Err(why) = field.found(asker) else { return Ok(Some((field, random))) };
+        let Err(why) = testbed.create_cluster(api) else { return Ok(Some((testbed, random))) };
         match stalls.take() {
             Some(stall) if attempt < BUILDS_MAX => {
-                timeline.say(format!("built anew, because the machine stood still for {stall:?}: {why:#}"));
+                timeline.log(format!("built anew, because the machine stood still for {stall:?}: {why:#}"));
             }
-            _ => return Err(kept_for_reading(&field, timeline, &[], seed, lab(format!("{why:#}")))),
+            _ => return Err(save_diagnostics(&testbed, timeline, &[], seed, lab(format!("{why:#}")))),
         }
     }
     unreachable!("the last attempt answers")
 }
 
 /// Checks the heartbeats and probes periodically, before they are overwritten.
-fn record(field: &Field, watches: &Mutex<Vec<Watch>>, bell: &Bell) -> Result<(), Failure> {
+fn record(testbed: &Testbed, watches: &Mutex<Vec<Watch>>, stop: &Latch) -> Result<(), Failure> {
     loop {
-        let last = bell.wait(LOOK_EVERY);
-        judge(field, watches)?;
+        let last = stop.wait(CHECK_EVERY);
+        judge(testbed, watches)?;
         if last {
             return Ok(());
         }
     }
 }
 
-fn judge(field: &Field, watches: &Mutex<Vec<Watch>>) -> Result<(), Failure> {
-    for (watch, target) in look_at(watches).iter_mut().zip(&field.targets) {
-        watch.look(&field.lab, target).map_err(|e| Failure {
+fn judge(testbed: &Testbed, watches: &Mutex<Vec<Watch>>) -> Result<(), Failure> {
+    for (watch, target) in lock(watches).iter_mut().zip(&testbed.targets) {
+        watch.check(&testbed.lab, target).map_err(|e| Failure {
             check: "activity",
             why: format!("{e:#}"),
             double_activity_ms: watch.double_activity.as_millis(),
-            kept_in: None,
+            log_dir: None,
         })?;
     }
     Ok(())
 }
 
-fn look_at(watches: &Mutex<Vec<Watch>>) -> MutexGuard<'_, Vec<Watch>> {
+fn lock(watches: &Mutex<Vec<Watch>>) -> MutexGuard<'_, Vec<Watch>> {
     watches.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Copies the logs, timeline and history to a directory that outlives the lab, and adds its path to the failure.
-fn kept_for_reading(field: &Field, timeline: &Timeline, history: &[Op], seed: u64, failure: Failure) -> Failure {
+fn save_diagnostics(testbed: &Testbed, timeline: &Timeline, history: &[Op], seed: u64, failure: Failure) -> Failure {
     let to: PathBuf = std::env::temp_dir().join(format!("pkgctl-nemesis-{seed}-{}", std::process::id()));
     let lines: Vec<String> = history.iter().map(|op| serde_json::to_string(op).unwrap_or_default()).collect();
-    let written = field
+    let written = testbed
         .keep_logs(&to)
         .and_then(|()| Ok(std::fs::write(to.join("timeline"), timeline.text())?))
         .and_then(|()| Ok(std::fs::write(to.join("history"), lines.join("\n"))?));
@@ -168,36 +168,41 @@ fn kept_for_reading(field: &Field, timeline: &Timeline, history: &[Op], seed: u6
         Err(e) => format!("the logs could not be kept: {e:#}"),
     };
     let why = format!("check {}, seed {seed}: {}\n{place}\n{}", failure.check, failure.why, timeline.text());
-    Failure { why, kept_in: Some(to), ..failure }
+    Failure { why, log_dir: Some(to), ..failure }
 }
 
 impl Lap<'_> {
-    fn rounds(&mut self, random: &mut Random, course: &Course, broken: &dyn Fn() -> bool) -> Result<(), Failure> {
-        let end = Moment::now().after(course.time);
-        for number in 0..course.rounds {
+    fn rounds(
+        &mut self,
+        random: &mut Random,
+        settings: &LapSettings,
+        broken: &dyn Fn() -> bool,
+    ) -> Result<(), Failure> {
+        let end = Moment::now().after(settings.time);
+        for number in 0..settings.rounds {
             if Moment::now() >= end {
                 break;
             }
-            self.round(number, random, course)?;
+            self.round(number, random, settings)?;
             if broken() {
                 return Ok(());
             }
         }
         let all = Planned { fault: Fault::PowerOff(NODES.to_vec()), begins: Duration::ZERO, ends: Duration::ZERO };
         self.totals.whole_power_losses += 1;
-        let mut nemesis = Nemesis::new(self.field, self.asker, self.timeline);
+        let mut nemesis = Nemesis::new(self.testbed, self.api, self.timeline);
         self.under_faults(&mut nemesis, &[all], &BTreeSet::new())?;
-        self.kept.check(self.field, self.asker).map_err(|e| Failure::of("kept")(format!("{e:#}")))
+        self.expected.check(self.testbed, self.api).map_err(|e| Failure::of("kept")(format!("{e:#}")))
     }
 
-    fn round(&mut self, number: usize, random: &mut Random, course: &Course) -> Result<(), Failure> {
-        let plan = match &course.faults {
+    fn round(&mut self, number: usize, random: &mut Random, settings: &LapSettings) -> Result<(), Failure> {
+        let plan = match &settings.faults {
             Faults::Drawn { longest } => plan(random, *longest),
             Faults::These(plan) => plan.clone(),
         };
-        let commanded = operators::drawn(random);
+        let commanded = operators::choose_packages(random);
         for planned in &plan {
-            self.timeline.say(format!("round {number}: {planned:?}"));
+            self.timeline.log(format!("round {number}: {planned:?}"));
         }
         self.totals.count_plan(&plan);
         self.stalls.forget();
@@ -206,14 +211,14 @@ impl Lap<'_> {
         self.totals.count_ops(&ops);
         self.totals.acknowledged += stored.values().filter(|known| **known == Stored::Yes).count();
         self.linear(ops)?;
-        self.kept.stored.extend(stored);
-        self.kept.check(self.field, self.asker).map_err(|e| Failure::of("kept")(format!("{e:#}")))?;
+        self.expected.stored.extend(stored);
+        self.expected.check(self.testbed, self.api).map_err(|e| Failure::of("kept")(format!("{e:#}")))?;
         let after = self.running()?;
-        match idle::check(self.field, &plan, &commanded, &before, &after) {
+        match idle::check(self.testbed, &plan, &commanded, &before, &after) {
             Ok(undisturbed) => self.totals.undisturbed += undisturbed,
             Err(why) => self.disturbed(why)?,
         }
-        self.totals.acknowledged += self.kept.delete_stored(self.field, self.asker);
+        self.totals.acknowledged += self.expected.delete_stored(self.testbed, self.api);
         Ok(())
     }
 
@@ -221,11 +226,11 @@ impl Lap<'_> {
     /// a lease renewal, and is a failure otherwise.
     fn disturbed(&mut self, why: String) -> Result<(), Failure> {
         let by = match self.stalls.take() {
-            _ if !self.field.lab.realtime() => "best-effort scheduling".to_owned(),
+            _ if !self.testbed.lab.realtime() => "best-effort scheduling".to_owned(),
             Some(stall) => format!("the machine stood still for {stall:?}"),
             None => return Err(Failure::of("idle")(why)),
         };
-        self.timeline.say(format!("{by}: {why}"));
+        self.timeline.log(format!("{by}: {why}"));
         self.totals.disturbed_by_machine += 1;
         Ok(())
     }
@@ -238,32 +243,32 @@ impl Lap<'_> {
         plan: &[Planned],
         commanded: &BTreeSet<usize>,
     ) -> Result<(Vec<Op>, BTreeMap<String, Stored>), Failure> {
-        let (field, timeline) = (self.field, self.timeline);
+        let (testbed, timeline) = (self.testbed, self.timeline);
         let values = std::mem::take(&mut self.values);
-        let (bell, operators_bell) = (Bell::default(), Bell::default());
+        let (stop, stop_operators) = (Latch::default(), Latch::default());
         let mut drawn = || Random::new(random.next());
-        let mut nemesis = Nemesis::new(field, self.asker, timeline);
+        let mut nemesis = Nemesis::new(testbed, self.api, timeline);
         let joined = thread::scope(|scope| {
-            let (bell, operators_bell, values) = (&bell, &operators_bell, &values);
+            let (stop, stop_operators, values) = (&stop, &stop_operators, &values);
             let client = |client| {
                 let random = drawn();
-                scope.spawn(move || use_registers(field, client, values, random, bell))
+                scope.spawn(move || use_registers(testbed, client, values, random, stop))
             };
             let clients: Vec<_> = (0..CLIENTS).map(client).collect();
             let (of_storer, of_operator) = (drawn(), drawn());
-            let storer = scope.spawn(move || store_packages(field, number, of_storer, bell));
+            let storer = scope.spawn(move || store_packages(testbed, number, of_storer, stop));
             let operator =
-                scope.spawn(move || operators::work(field, commanded, of_operator, operators_bell, timeline));
+                scope.spawn(move || operators::work(testbed, commanded, of_operator, stop_operators, timeline));
             let begun = Moment::now();
             for (at, act) in steps(plan) {
                 wait_until(at.saturating_sub(Moment::now().since(begun)), || None::<()>);
                 nemesis.act(&act);
             }
-            operators_bell.ring();
+            stop_operators.set();
             self.totals.commands += operator.join().expect("an operator does not panic");
             // Check first, so that a split-brain ends the lap without waiting for recovery.
-            let healed = judge(field, self.watches).and_then(|()| self.healed(&mut nemesis, commanded));
-            bell.ring();
+            let healed = judge(testbed, self.watches).and_then(|()| self.heal_and_verify(&mut nemesis, commanded));
+            stop.set();
             let ops = clients.into_iter().flat_map(|client| client.join().expect("a client does not panic")).collect();
             let stored = storer.join().expect("a client does not panic");
             healed.map(|()| (ops, stored))
@@ -281,21 +286,21 @@ impl Lap<'_> {
         for (_, act) in steps(plan) {
             nemesis.act(&act);
         }
-        self.healed(nemesis, commanded)
+        self.heal_and_verify(nemesis, commanded)
     }
 
     /// Undoes all faults, and waits until the cluster has recovered.
-    fn healed(&mut self, nemesis: &mut Nemesis, commanded: &BTreeSet<usize>) -> Result<(), Failure> {
+    fn heal_and_verify(&mut self, nemesis: &mut Nemesis, commanded: &BTreeSet<usize>) -> Result<(), Failure> {
         nemesis.heal().map_err(|e| Failure::of("lab")(format!("{e:#}")))?;
         let healed = Moment::now();
         self.alive_since(healed, commanded, &nemesis.removed)?;
         let took = Moment::now().since(healed);
-        self.timeline.say(format!("everything runs and is answered {took:?} after the heal"));
+        self.timeline.log(format!("everything runs and is answered {took:?} after the heal"));
         self.totals.alive_ms.push(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
-        nemesis.joins_end().map_err(|e| Failure::of("lab")(format!("{e:#}")))?;
-        let whole = alive::whole(self.field, self.asker, &mut nemesis.removed, self.timeline);
+        nemesis.wait_for_joins().map_err(|e| Failure::of("lab")(format!("{e:#}")))?;
+        let whole = alive::wait_for_all_members(self.testbed, self.api, &mut nemesis.removed, self.timeline);
         whole.map_err(|e| Failure::of("alive")(format!("{e:#}")))?;
-        self.timeline.say("every node is a member with a session");
+        self.timeline.log("every node is a member with a session");
         // A node that has rejoined may be a package's only possible owner.
         self.alive_since(Moment::now(), &BTreeSet::new(), &BTreeSet::new())
     }
@@ -308,12 +313,12 @@ impl Lap<'_> {
         out: &BTreeSet<&'static str>,
     ) -> Result<(), Failure> {
         let not_alive = Failure::of("alive");
-        let revived = alive::check(self.field, self.asker, commanded, out, self.timeline);
+        let revived = alive::check(self.testbed, self.api, commanded, out, self.timeline);
         self.totals.revived += revived.map_err(|e| not_alive(format!("{e:#}")))?;
-        let ownable = |number: usize| self.field.targets[number].nodes.iter().any(|node| !out.contains(node));
+        let ownable = |number: usize| self.testbed.targets[number].nodes.iter().any(|node| !out.contains(node));
         let mut silent = Vec::new();
         let answered = wait_until(ANSWER_WITHIN, || {
-            let watches = look_at(self.watches);
+            let watches = lock(self.watches);
             let unanswered = |(number, watch): &(usize, &Watch)| ownable(*number) && !watch.is_answered(since);
             silent = watches.iter().enumerate().filter(unanswered).map(|(number, _)| number).collect();
             silent.is_empty().then_some(())
@@ -322,9 +327,9 @@ impl Lap<'_> {
     }
 
     /// Each package's running instance.
-    fn running(&self) -> Result<Vec<Option<Start>>, Failure> {
-        let mut watches = look_at(self.watches);
-        for (watch, target) in watches.iter_mut().zip(&self.field.targets) {
+    fn running(&self) -> Result<Vec<Option<Instance>>, Failure> {
+        let mut watches = lock(self.watches);
+        for (watch, target) in watches.iter_mut().zip(&self.testbed.targets) {
             watch.read(target).map_err(|e| Failure::of("tokens")(format!("{e:#}")))?;
         }
         Ok(idle::running(&watches, Moment::now()))
@@ -333,7 +338,7 @@ impl Lap<'_> {
     fn linear(&mut self, ops: Vec<Op>) -> Result<(), Failure> {
         self.history.clone_from(&ops);
         for register in registers() {
-            let end = || NODES.iter().find_map(|node| read(self.field, self.asker, node, register));
+            let end = || NODES.iter().find_map(|node| read(self.testbed, self.api, node, register));
             let Some((last, _)) = wait_until(ANSWER_WITHIN, end) else {
                 return Err(Failure::of("alive")(format!("nobody says what {register} is")));
             };
@@ -345,7 +350,7 @@ impl Lap<'_> {
             self.totals.unsearched += judged.unsearched;
             // An open write may take effect at any time from now on.
             let may_be = judged.carried.iter().filter_map(Op::write).map(|(_, to, _)| to).chain([last]);
-            self.kept.registers.insert(register, may_be.collect());
+            self.expected.registers.insert(register, may_be.collect());
             self.registers.insert(register, (last, judged.carried));
         }
         Ok(())

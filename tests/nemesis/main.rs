@@ -9,24 +9,24 @@
 //! Each round overlaps up to three faults from `fault.rs`, and each file in `check/` states one requirement. The suite
 //! does not inject `fdatasync` failures, and uses pauses in place of network delay because some kernels lack netem.
 
-mod asker;
-mod bell;
+mod api_client;
 mod check;
 mod clients;
 mod fault;
-mod field;
-mod held;
 mod history;
 mod lap;
+mod latch;
 mod nemesis;
 mod operators;
+mod resources;
+mod testbed;
 mod timeline;
 mod totals;
 
 use std::time::Duration;
 
 use fault::{Fault, Planned};
-use lap::{Course, Faults};
+use lap::{Faults, LapSettings};
 use pkgctl::lab::{Direction, Moment};
 use totals::Totals;
 
@@ -44,26 +44,26 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 /// The settings for the short run, or for one lap of a soak test with this much time left.
-fn course(soak_left: Option<Duration>) -> Course {
+fn settings(soak_left: Option<Duration>) -> LapSettings {
     let longest = Duration::from_secs(if soak_left.is_some() { 13 } else { 6 });
-    Course {
+    LapSettings {
         rounds: if soak_left.is_some() { usize::MAX } else { SHORT_ROUNDS },
         time: soak_left.map_or(SHORT_TIME, |left| left.min(LAP)),
         faults: Faults::Drawn { longest },
         leased: true,
-        loud: soak_left.is_some(),
+        verbose: soak_left.is_some(),
     }
 }
 
 #[test]
 #[ignore = "needs the whole machine; .ci/run runs it"]
-fn whatever_the_seed_brings_no_two_nodes_act_and_nothing_acknowledged_is_lost() {
+fn random_faults_cause_no_split_brain_or_data_loss() {
     let soak = variable(SECONDS_VARIABLE).map(Duration::from_secs);
     let mut seed = variable(SEED_VARIABLE).unwrap_or(SHORT_SEED);
     let (mut totals, begun) = (Totals::default(), Moment::now());
     let failure = loop {
         let left = soak.map(|soak| soak.saturating_sub(Moment::now().since(begun)));
-        match lap::run(seed, &course(left), &mut totals) {
+        match lap::run(seed, &settings(left), &mut totals) {
             // Namespaces are unavailable, and the skip has been reported.
             Ok(false) => return,
             Ok(true) => {}
@@ -92,15 +92,15 @@ fn without_leases_the_same_checks_see_two_nodes_acting() {
         Planned { fault: Fault::Cut(node, Direction::Both), begins, ends }
     };
     let faults = Faults::These(vec![cut("n1"), cut("n2")]);
-    let course = Course { rounds: 1, faults, leased: false, ..course(None) };
-    let failure = match lap::run(SHORT_SEED, &course, &mut Totals::default()) {
+    let settings = LapSettings { rounds: 1, faults, leased: false, ..settings(None) };
+    let failure = match lap::run(SHORT_SEED, &settings, &mut Totals::default()) {
         Ok(false) => return,
         Ok(true) => panic!("two nodes acted, and nobody saw it"),
         Err(failure) => failure,
     };
     assert_eq!(failure.check, "activity", "{}", failure.why);
     assert!(failure.double_activity_ms > 100, "{}", failure.why);
-    let kept_in = failure.kept_in.expect("its logs are kept");
-    assert!(kept_in.join("timeline").exists() && kept_in.join("n1/console").exists(), "{kept_in:?}");
-    std::fs::remove_dir_all(kept_in).expect("what was kept can be removed");
+    let log_dir = failure.log_dir.expect("its logs are kept");
+    assert!(log_dir.join("timeline").exists() && log_dir.join("n1/console").exists(), "{log_dir:?}");
+    std::fs::remove_dir_all(log_dir).expect("what was kept can be removed");
 }

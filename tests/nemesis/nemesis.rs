@@ -10,9 +10,9 @@ use pkgctl::engine::Reply;
 use pkgctl::lab::{Cable, Direction, Lab, LabError, NodeProcess, wait_until};
 use serde_json::json;
 
-use crate::asker::{Asker, Said};
-use crate::fault::{Fault, Planned, Whom};
-use crate::field::{Field, NODES, PKGCTL, SMALL};
+use crate::api_client::{ApiClient, Response};
+use crate::fault::{Fault, Planned, ProcessGroup};
+use crate::testbed::{NODES, PKGCTL, SMALL, Testbed};
 use crate::timeline::Timeline;
 
 /// How long a node that has just lost power may take to lose its session, so that it can be removed.
@@ -55,8 +55,8 @@ pub fn steps(plan: &[Planned]) -> Vec<(Duration, Act)> {
 
 /// Tracks the faults that are in effect.
 pub struct Nemesis<'a> {
-    field: &'a Field,
-    asker: &'a Asker,
+    testbed: &'a Testbed,
+    api: &'a ApiClient,
     timeline: &'a Timeline,
     cables: BTreeMap<&'static str, Cable>,
     paused: Vec<(Fault, Vec<NodeProcess>)>,
@@ -69,14 +69,14 @@ pub struct Nemesis<'a> {
 }
 
 impl<'a> Nemesis<'a> {
-    pub fn new(field: &'a Field, asker: &'a Asker, timeline: &'a Timeline) -> Self {
+    pub fn new(testbed: &'a Testbed, api: &'a ApiClient, timeline: &'a Timeline) -> Self {
         let (cables, paused, removed, joining) = (BTreeMap::new(), Vec::new(), BTreeSet::new(), Vec::new());
-        Self { field, asker, timeline, cables, paused, removed, joining, filled: false }
+        Self { testbed, api, timeline, cables, paused, removed, joining, filled: false }
     }
 
     /// Performs a step. If another fault prevents it, the step is logged and skipped.
     pub fn act(&mut self, act: &Act) {
-        self.timeline.say(format!("{act:?}"));
+        self.timeline.log(format!("{act:?}"));
         let done = match act {
             Act::Begin(fault) => self.begin(fault),
             Act::End(fault) => self.end(fault),
@@ -84,16 +84,16 @@ impl<'a> Nemesis<'a> {
             Act::WholeNow(node) => self.cable(node, |cable| cable.cut = None),
         };
         if let Err(e) = done {
-            self.timeline.say(format!("  not done: {e}"));
+            self.timeline.log(format!("  not done: {e}"));
         }
     }
 
     fn begin(&mut self, fault: &Fault) -> Result<()> {
         match fault {
             Fault::PowerOff(nodes) => nodes.iter().try_for_each(|node| self.power_off(node))?,
-            Fault::Kill(node, whom) => self.signal(&self.whom(node, *whom), Signal::SIGKILL)?,
-            Fault::Pause(node, whom) => {
-                let frozen = self.freeze(node, *whom)?;
+            Fault::Kill(node, group) => self.signal(&self.processes(node, *group), Signal::SIGKILL)?,
+            Fault::Pause(node, group) => {
+                let frozen = self.freeze(node, *group)?;
                 self.paused.push((fault.clone(), frozen));
             }
             Fault::Cut(node, direction) => self.cable(node, |cable| cable.cut = Some(*direction))?,
@@ -124,7 +124,7 @@ impl<'a> Nemesis<'a> {
             }
             Fault::Loss(node, _) => self.cable(node, |cable| cable.loss_percent = 0)?,
             Fault::Remove(node) => self.remove(node)?,
-            Fault::FillDisk => self.make_room()?,
+            Fault::FillDisk => self.free_disk_space()?,
             Fault::Kill(..)
             | Fault::Flap(..)
             | Fault::StepDown
@@ -137,30 +137,30 @@ impl<'a> Nemesis<'a> {
 
     /// Undoes all remaining faults.
     pub fn heal(&mut self) -> Result<()> {
-        self.timeline.say("heal everything");
+        self.timeline.log("heal everything");
         self.thaw(|_| true)?;
         for node in NODES {
-            if !self.field.is_on(node) {
+            if !self.testbed.is_on(node) {
                 self.power_on(node)?;
             } else if self.cables.remove(node).is_some() {
-                self.field.lab.heal(node)?;
+                self.testbed.lab.heal(node)?;
             }
         }
-        if self.filled { self.make_room() } else { Ok(()) }
+        if self.filled { self.free_disk_space() } else { Ok(()) }
     }
 
     fn power_off(&mut self, node: &'static str) -> Result<()> {
         // If another fault has already powered the node off, it returns when the first of the two ends.
-        if self.field.is_on(node) {
-            self.field.lab.power_off(node)?;
+        if self.testbed.is_on(node) {
+            self.testbed.lab.power_off(node)?;
             self.cables.remove(node);
         }
         Ok(())
     }
 
     fn power_on(&mut self, node: &'static str) -> Result<()> {
-        if !self.field.is_on(node) {
-            self.field.lab.power_on(node)?;
+        if !self.testbed.is_on(node) {
+            self.testbed.lab.power_on(node)?;
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl<'a> Nemesis<'a> {
     fn cable(&mut self, node: &'static str, change: impl FnOnce(&mut Cable)) -> Result<()> {
         let cable = self.cables.entry(node).or_default();
         change(cable);
-        match self.field.lab.cable(node, cable.clone()) {
+        match self.testbed.lab.cable(node, cable.clone()) {
             Ok(_) => Ok(()),
             Err(e @ (LabError::Refused { .. } | LabError::NotRunning { .. })) => {
                 // A node without power has no link, and gets an intact one when it boots.
@@ -179,28 +179,32 @@ impl<'a> Nemesis<'a> {
         }
     }
 
-    fn whom(&self, node: &str, whom: Whom) -> Vec<NodeProcess> {
-        match whom {
-            Whom::Agent => self.field.of_role(node, &["agent"]),
-            Whom::Keeper => self.field.of_role(node, &["keeper"]),
-            Whom::AgentAndKeeper => self.field.of_role(node, &["agent", "keeper"]),
-            Whom::Leashes => self.field.of_role(node, &["leash", "init"]),
-            Whom::Ours => self.all(node, NodeProcess::is_ours),
+    fn processes(&self, node: &str, group: ProcessGroup) -> Vec<NodeProcess> {
+        match group {
+            ProcessGroup::Agent => self.testbed.of_role(node, &["agent"]),
+            ProcessGroup::Keeper => self.testbed.of_role(node, &["keeper"]),
+            ProcessGroup::AgentAndKeeper => self.testbed.of_role(node, &["agent", "keeper"]),
+            ProcessGroup::Leashes => self.testbed.of_role(node, &["leash", "init"]),
+            ProcessGroup::Ours => self.all(node, NodeProcess::is_ours),
             // Excludes the processes of the lab and the test, which a real machine would not have.
-            Whom::Everything => self.all(node, |p| p.is_ours() || p.role() == Some("demo-program")),
+            ProcessGroup::Everything => self.all(node, |p| p.is_ours() || p.role() == Some("demo-program")),
         }
     }
 
     fn all(&self, node: &str, which: impl Fn(&NodeProcess) -> bool) -> Vec<NodeProcess> {
-        self.field.lab.processes(node).unwrap_or_default().into_iter().filter(which).collect()
+        self.testbed.lab.processes(node).unwrap_or_default().into_iter().filter(which).collect()
     }
 
-    fn freeze(&self, node: &str, whom: Whom) -> Result<Vec<NodeProcess>> {
-        let lab: &Lab = &self.field.lab;
-        let frozen = match whom {
-            Whom::Ours => lab.freeze_ours(node)?.1,
-            Whom::Agent | Whom::Keeper | Whom::AgentAndKeeper | Whom::Leashes | Whom::Everything => {
-                let processes = self.whom(node, whom);
+    fn freeze(&self, node: &str, group: ProcessGroup) -> Result<Vec<NodeProcess>> {
+        let lab: &Lab = &self.testbed.lab;
+        let frozen = match group {
+            ProcessGroup::Ours => lab.freeze_ours(node)?.1,
+            ProcessGroup::Agent
+            | ProcessGroup::Keeper
+            | ProcessGroup::AgentAndKeeper
+            | ProcessGroup::Leashes
+            | ProcessGroup::Everything => {
+                let processes = self.processes(node, group);
                 // Do not wait until each process has stopped, because a frozen leash may be killed by its timer
                 // meanwhile.
                 self.signal(&processes, Signal::SIGSTOP)?;
@@ -214,13 +218,13 @@ impl<'a> Nemesis<'a> {
         let (thawed, still): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.paused).into_iter().partition(|(f, _)| which(f));
         self.paused = still;
-        thawed.iter().try_for_each(|(_, processes)| self.field.lab.thaw(processes).map(|_| ()))?;
+        thawed.iter().try_for_each(|(_, processes)| self.testbed.lab.thaw(processes).map(|_| ()))?;
         Ok(())
     }
 
     fn signal(&self, processes: &[NodeProcess], signal: Signal) -> Result<()> {
         if processes.is_empty() {
-            self.timeline.say("  nobody is there");
+            self.timeline.log("  nobody is there");
         }
         for process in processes {
             process.send(signal)?;
@@ -229,23 +233,27 @@ impl<'a> Nemesis<'a> {
     }
 
     fn signal_leader(&self, signal: Signal) -> Result<()> {
-        let status = NODES.iter().filter(|node| self.field.is_on(node)).find_map(|node| {
-            let status = self.asker.status(&self.field.socket(node))?;
+        let status = NODES.iter().filter(|node| self.testbed.is_on(node)).find_map(|node| {
+            let status = self.api.status(&self.testbed.socket(node))?;
             status.cluster?.leader
         });
         let leader = status.map(|leader| leader.as_str().to_owned()).unwrap_or_default();
-        self.timeline.say(format!("  the leader is {leader:?}"));
-        if self.field.is_on(&leader) { self.signal(&self.whom(&leader, Whom::Agent), signal) } else { Ok(()) }
+        self.timeline.log(format!("  the leader is {leader:?}"));
+        if self.testbed.is_on(&leader) {
+            self.signal(&self.processes(&leader, ProcessGroup::Agent), signal)
+        } else {
+            Ok(())
+        }
     }
 
     fn programs(&self, package: usize) -> Vec<NodeProcess> {
-        self.field.programs(&self.field.targets[package]).into_iter().map(|(_, process)| process).collect()
+        self.testbed.programs(&self.testbed.targets[package]).into_iter().map(|(_, process)| process).collect()
     }
 
     /// The leash of a program: its init's parent.
     fn leashes(&self, package: usize) -> Vec<NodeProcess> {
-        let found = self.field.programs(&self.field.targets[package]).into_iter().filter_map(|(node, program)| {
-            let all = self.field.lab.processes(node).unwrap_or_default();
+        let found = self.testbed.programs(&self.testbed.targets[package]).into_iter().filter_map(|(node, program)| {
+            let all = self.testbed.lab.processes(node).unwrap_or_default();
             let parent = |of: &NodeProcess| all.iter().find(|p| p.pid == of.parent).cloned();
             parent(&parent(&program)?)
         });
@@ -256,20 +264,21 @@ impl<'a> Nemesis<'a> {
     fn remove(&mut self, node: &'static str) -> Result<()> {
         let body = serde_json::to_vec(&json!({ "node": node }))?;
         let gone = || {
-            let mut others = NODES.iter().filter(|other| **other != node && self.field.is_on(other));
+            let mut others = NODES.iter().filter(|other| **other != node && self.testbed.is_on(other));
             others.any(|other| {
-                let said = self.asker.ask(&self.field.socket(other), "POST", "/v1/cluster/remove", Some(body.clone()));
-                let Said::Answer { status: 200, body } = said else { return false };
+                let response =
+                    self.api.request(&self.testbed.socket(other), "POST", "/v1/cluster/remove", Some(body.clone()));
+                let Response::Answer { status: 200, body } = response else { return false };
                 let reply = serde_json::from_slice::<pkgctl::api::types::Changed>(&body).map(|changed| changed.reply);
                 matches!(reply, Ok(Reply::Node(_) | Reply::Already))
             })
         };
-        if self.field.is_on(node) {
+        if self.testbed.is_on(node) {
             // The end of another fault has powered the node on again.
             return Ok(());
         }
         if wait_until(REMOVE_WITHIN, || gone().then_some(())).is_some() {
-            self.timeline.say(format!("  {node} is removed"));
+            self.timeline.log(format!("  {node} is removed"));
             self.removed.insert(node);
             return self.join_again(node);
         }
@@ -279,19 +288,19 @@ impl<'a> Nemesis<'a> {
 
     /// Starts joining the node as a new member, concurrently with any other faults.
     fn join_again(&mut self, node: &'static str) -> Result<()> {
-        self.field.forget(node)?;
-        self.field.lab.power_on(node)?;
-        let answers = || self.asker.ask(&self.field.socket(node), "GET", "/v1/status", None);
-        wait_until(AGENT_WITHIN, || matches!(answers(), Said::Answer { .. }).then_some(()));
-        let token = self.field.token(self.asker, node)?;
-        let disk = self.field.lab.place(node).disk.display().to_string();
-        let mut join = self.field.lab.command_in(node, &[PKGCTL, "--root", &disk, "cluster", "join", &token])?;
+        self.testbed.discard_state(node)?;
+        self.testbed.lab.power_on(node)?;
+        let answers = || self.api.request(&self.testbed.socket(node), "GET", "/v1/status", None);
+        wait_until(AGENT_WITHIN, || matches!(answers(), Response::Answer { .. }).then_some(()));
+        let token = self.testbed.token(self.api, node)?;
+        let disk = self.testbed.lab.place(node).disk.display().to_string();
+        let mut join = self.testbed.lab.command_in(node, &[PKGCTL, "--root", &disk, "cluster", "join", &token])?;
         self.joining.push((node, join.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?));
         Ok(())
     }
 
     /// Waits for the joins in progress. The recovery after the round repeats any that failed.
-    pub fn joins_end(&mut self) -> Result<()> {
+    pub fn wait_for_joins(&mut self) -> Result<()> {
         for (node, mut join) in std::mem::take(&mut self.joining) {
             let mut ended = || join.try_wait().transpose();
             let status = wait_until(JOIN_WITHIN, &mut ended).transpose()?;
@@ -302,25 +311,25 @@ impl<'a> Nemesis<'a> {
             if status.is_some_and(|status| status.success()) {
                 self.removed.remove(node);
             }
-            self.timeline.say(format!("the join of {node} ended: {status:?}"));
+            self.timeline.log(format!("the join of {node} ended: {status:?}"));
         }
         Ok(())
     }
 
     fn filler(&self) -> String {
-        self.field.state(SMALL).join("filler").display().to_string()
+        self.testbed.state(SMALL).join("filler").display().to_string()
     }
 
     fn fill(&mut self) -> Result<()> {
         self.filled = true;
         // dd runs until the disk is full, so its exit code is ignored.
         let words = ["dd", "if=/dev/zero", &format!("of={}", self.filler()), "bs=4096"];
-        self.field.lab.run_in(SMALL, &words, FILL_WITHIN)?;
+        self.testbed.lab.run_in(SMALL, &words, FILL_WITHIN)?;
         Ok(())
     }
 
-    fn make_room(&mut self) -> Result<()> {
-        self.field.lab.run_in(SMALL, &["rm", "-f", &self.filler()], FILL_WITHIN)?;
+    fn free_disk_space(&mut self) -> Result<()> {
+        self.testbed.lab.run_in(SMALL, &["rm", "-f", &self.filler()], FILL_WITHIN)?;
         self.filled = false;
         Ok(())
     }

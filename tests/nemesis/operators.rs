@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::asker::{Asker, Said};
-use crate::bell::Bell;
-use crate::clients::ASK_WITHIN;
-use crate::field::{Field, NODES, PACKAGES};
+use crate::api_client::{ApiClient, Response};
+use crate::clients::REQUEST_TIMEOUT;
+use crate::latch::Latch;
+use crate::testbed::{NODES, PACKAGES, Testbed};
 use crate::timeline::Timeline;
 use test_support::Random;
 
@@ -16,17 +16,23 @@ use test_support::Random;
 const TOUCHED: usize = 3;
 
 /// Chooses the packages that will receive commands, before the round begins.
-pub fn drawn(random: &mut Random) -> BTreeSet<usize> {
+pub fn choose_packages(random: &mut Random) -> BTreeSet<usize> {
     (0..TOUCHED).map(|_| random.index(PACKAGES)).collect()
 }
 
 /// Sends commands for these packages until `stop` is set. Returns the number that were acknowledged.
-pub fn work(field: &Field, packages: &BTreeSet<usize>, mut random: Random, bell: &Bell, timeline: &Timeline) -> usize {
-    let asker = Asker::new(ASK_WITHIN);
+pub fn work(
+    testbed: &Testbed,
+    packages: &BTreeSet<usize>,
+    mut random: Random,
+    stop: &Latch,
+    timeline: &Timeline,
+) -> usize {
+    let api = ApiClient::new(REQUEST_TIMEOUT);
     let packages: Vec<usize> = packages.iter().copied().collect();
     let mut acknowledged = 0;
-    while !bell.wait(Duration::from_millis(random.between(300, 2500))) {
-        let target = &field.targets[packages[random.index(packages.len())]];
+    while !stop.wait(Duration::from_millis(random.between(300, 2500))) {
+        let target = &testbed.targets[packages[random.index(packages.len())]];
         let to = target.nodes[random.index(target.nodes.len())];
         let (verb, body): (&str, Value) = match random.below(10) {
             0..3 => ("move", json!({})),
@@ -38,14 +44,14 @@ pub fn work(field: &Field, packages: &BTreeSet<usize>, mut random: Random, bell:
         };
         let node = NODES[random.index(NODES.len())];
         let path = format!("/v1/packages/{}/{verb}", target.name);
-        let said = asker.ask(&field.socket(node), "POST", &path, Some(body.to_string().into_bytes()));
-        let status = match said {
-            Said::Answer { status, .. } => i32::from(status),
-            Said::Unsent => 0,
-            Said::Lost => -1,
+        let response = api.request(&testbed.socket(node), "POST", &path, Some(body.to_string().into_bytes()));
+        let status = match response {
+            Response::Answer { status, .. } => i32::from(status),
+            Response::Unsent => 0,
+            Response::Lost => -1,
         };
         acknowledged += usize::from(status == 200);
-        timeline.say(format!("operator at {node}: {verb} {} {body}: {status}", target.name));
+        timeline.log(format!("operator at {node}: {verb} {} {body}: {status}", target.name));
     }
     acknowledged
 }

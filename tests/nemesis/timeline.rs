@@ -8,19 +8,19 @@ use pkgctl::lab::Moment;
 /// Timestamped lines from several threads.
 pub struct Timeline {
     start: Moment,
-    loud: bool,
+    verbose: bool,
     lines: Mutex<Vec<(Moment, String)>>,
 }
 
 impl Timeline {
     /// With `verbose`, each line is also printed immediately.
-    pub fn new(loud: bool) -> Self {
-        Self { start: Moment::now(), loud, lines: Mutex::default() }
+    pub fn new(verbose: bool) -> Self {
+        Self { start: Moment::now(), verbose, lines: Mutex::default() }
     }
 
-    pub fn say(&self, line: impl Into<String>) {
+    pub fn log(&self, line: impl Into<String>) {
         let (at, line) = (Moment::now(), line.into());
-        if self.loud {
+        if self.verbose {
             println!("{}", self.line(at, &line));
         }
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).push((at, line));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::fault::Planned;
-use crate::history::{Op, Outcome, What};
+use crate::history::{Op, OpKind, Outcome};
 
 /// Sums over rounds and laps.
 #[derive(Debug, Default)]
@@ -42,10 +42,10 @@ impl Totals {
     pub fn count_ops(&mut self, ops: &[Op]) {
         for op in ops {
             match op.what {
-                What::Read(_) => self.reads += 1,
-                What::Write { outcome: Outcome::Done, .. } => self.acknowledged += 1,
-                What::Write { outcome: Outcome::Refused | Outcome::NotTaken, .. } => self.refused += 1,
-                What::Write { outcome: Outcome::Open, .. } => self.unknown += 1,
+                OpKind::Read(_) => self.reads += 1,
+                OpKind::Write { outcome: Outcome::Done, .. } => self.acknowledged += 1,
+                OpKind::Write { outcome: Outcome::Refused | Outcome::NotTaken, .. } => self.refused += 1,
+                OpKind::Write { outcome: Outcome::Open, .. } => self.unknown += 1,
             }
         }
     }
@@ -90,11 +90,11 @@ pub struct Failure {
     pub why: String,
     pub double_activity_ms: u128,
     /// Where logs, timeline and history are, once they have been copied.
-    pub kept_in: Option<PathBuf>,
+    pub log_dir: Option<PathBuf>,
 }
 
 impl Failure {
     pub fn of(check: &'static str) -> impl Fn(String) -> Self {
-        move |why| Self { check, why, double_activity_ms: 0, kept_in: None }
+        move |why| Self { check, why, double_activity_ms: 0, log_dir: None }
     }
 }

@@ -12,7 +12,7 @@ use pkgctl::host::netlink::watch::change_of;
 use pkgctl::host::tap::Mac;
 use pkgctl::host::{arp, nd};
 
-use super::{choice, chosen};
+use super::{split_selector, with_selector};
 
 /// A datagram from the kernel.
 pub fn netlink(bytes: &[u8]) -> bool {
@@ -54,7 +54,7 @@ const IP6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 0x100);
 
 /// A frame counts as a claim of our address only if it contains that address. A probe never counts as a claim.
 pub fn neighbour(bytes: &[u8]) -> bool {
-    let (mac, rest) = choice(bytes);
+    let (mac, rest) = split_selector(bytes);
     let has = |ip: &[u8]| rest.windows(ip.len()).any(|window| window == ip);
     let claims = (arp::claimant(rest, IP).is_some(), nd::claimant(rest, Mac([mac; 6]), IP6).is_some());
     assert!(!claims.0 || has(&IP.octets()));
@@ -68,5 +68,5 @@ pub fn neighbour_seeds() -> Vec<Vec<u8>> {
     let mac = Mac([2, 0, 0, 0, 0, 7]);
     let [ask, say] = arp::announcements(mac, IP);
     let frames = [arp::probe(mac, IP), ask, say, nd::probe(IP6), nd::announcement(mac, IP6)];
-    frames.iter().map(|frame| chosen(2, &frame.bytes)).collect()
+    frames.iter().map(|frame| with_selector(2, &frame.bytes)).collect()
 }

@@ -8,7 +8,7 @@ use pkgctl::engine::{ClusterId, Incarnation, NodeId, Nonce, SessionId, SetId, co
 use pkgctl::net::datagram::{Keys, MAX_BYTES, open, seal};
 use pkgctl::package::Millis;
 
-use super::{choice, chosen};
+use super::{split_selector, with_selector};
 
 const CLUSTER: ClusterId = ClusterId(0xabcd);
 const ME: NodeId = NodeId(3);
@@ -22,7 +22,7 @@ fn keys(secret: u8) -> Keys {
 
 /// A datagram that was not sealed with the key is rejected, and a sealed message opens unchanged.
 pub fn run(bytes: &[u8]) -> bool {
-    let (mode, rest) = choice(bytes);
+    let (mode, rest) = split_selector(bytes);
     if mode & 1 == BARE {
         assert!(open(&keys(1), CLUSTER, ME, rest).is_err(), "sealed without the key and taken");
         return rest.starts_with(b"PKGD");
@@ -54,8 +54,8 @@ pub fn messages() -> Vec<Message> {
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let bare = |message| chosen(BARE, &seal(&keys(2), CLUSTER, PEER, ME, message));
-    let behind = |message| chosen(BEHIND_THE_MAC, &codec::encode(message));
+    let bare = |message| with_selector(BARE, &seal(&keys(2), CLUSTER, PEER, ME, message));
+    let behind = |message| with_selector(BEHIND_THE_MAC, &codec::encode(message));
     let messages = messages();
     messages.iter().take(3).map(bare).chain(messages.iter().map(behind)).collect()
 }

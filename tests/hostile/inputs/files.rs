@@ -9,7 +9,7 @@ pub fn package(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     match parse("p.toml", &text) {
         Ok(package) => assert_eq!(check(&package), Vec::<String>::new(), "it does not read back"),
-        Err(problems) => return sound(&problems, &text),
+        Err(problems) => return check_problems(&problems, &text),
     }
     true
 }
@@ -19,14 +19,14 @@ pub fn config(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     match Config::parse("agent.toml", &text) {
         Ok(config) => assert!(config.listen.is_none_or(|at| at.port() != 0)),
-        Err(problems) => return sound(&problems, &text),
+        Err(problems) => return check_problems(&problems, &text),
     }
     true
 }
 
 /// Asserts that every problem has a position in the file and prints no terminal control characters. Always returns
 /// false.
-fn sound(problems: &Problems, text: &str) -> bool {
+fn check_problems(problems: &Problems, text: &str) -> bool {
     assert!((1..=PROBLEMS_MAX).contains(&problems.problems.len()), "{}", problems.problems.len());
     let lines: Vec<&str> = text.split('\n').collect();
     for problem in &problems.problems {

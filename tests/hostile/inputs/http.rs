@@ -30,13 +30,13 @@ use pkgctl::raft::{RaftStatus, Watch};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::{choice, chosen, scene};
+use super::{scene, split_selector, with_selector};
 
 /// An API backend that applies commands immediately, without Raft.
 #[derive(Clone)]
-struct Lone(Arc<Mutex<State>>);
+struct StubBackend(Arc<Mutex<State>>);
 
-impl Lone {
+impl StubBackend {
     fn new() -> Self {
         // The API signs certificates, so the state needs a real CA key.
         static AUTHORITY: LazyLock<Authority> =
@@ -50,7 +50,7 @@ impl Lone {
     }
 }
 
-impl Backend for Lone {
+impl Backend for StubBackend {
     async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), BackendError> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let index = LogIndex(state.applied.0 + 1);
@@ -157,7 +157,7 @@ impl Backend for Lone {
     }
 }
 
-impl LocalBackend for Lone {
+impl LocalBackend for StubBackend {
     async fn standalone_plan(&self) -> Result<StandalonePlan, BackendError> {
         Err(alone())
     }
@@ -184,30 +184,30 @@ fn alone() -> BackendError {
 }
 
 /// Runs a future with a short timeout. Returns `None` if it is still waiting, as a long poll would be.
-pub fn in_time<T>(talk: impl Future<Output = T>) -> Option<T> {
-    const TALK_MAX: Duration = Duration::from_millis(50);
+pub fn run_with_timeout<T>(future: impl Future<Output = T>) -> Option<T> {
+    const TIMEOUT: Duration = Duration::from_millis(50);
     thread_local! {
         static RUNTIME: tokio::runtime::Runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
             .expect("a runtime without I/O can be made");
     }
-    RUNTIME.with(|runtime| runtime.block_on(async { tokio::time::timeout(TALK_MAX, talk).await.ok() }))
+    RUNTIME.with(|runtime| runtime.block_on(async { tokio::time::timeout(TIMEOUT, future).await.ok() }))
 }
 
 /// How many reads past the end of the input return `Pending` before the end of file is reported.
-const LOOKS_MAX: u8 = 16;
+const POLLS_BEFORE_EOF: u8 = 16;
 
 /// A client's bytes. The end of file is delayed, because the server does not answer a client that has disconnected.
-struct Sent<'a> {
+struct ClientBytes<'a> {
     bytes: &'a [u8],
-    looks: u8,
+    polls_left: u8,
 }
 
-impl AsyncRead for Sent<'_> {
+impl AsyncRead for ClientBytes<'_> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if self.bytes.is_empty() && self.looks > 0 {
-            self.looks -= 1;
+        if self.bytes.is_empty() && self.polls_left > 0 {
+            self.polls_left -= 1;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -219,33 +219,33 @@ impl AsyncRead for Sent<'_> {
 }
 
 /// The API's response to these bytes from local root.
-fn answered(bytes: &[u8]) -> Vec<u8> {
-    let (mut said, door) = (Vec::new(), Lone::new());
-    let stream = tokio::io::join(Sent { bytes, looks: LOOKS_MAX }, &mut said);
-    let all = routes(door.clone()).merge(local_routes(door.clone()));
-    in_time(serve_stream(all, stream, Caller::Local { uid: 0 }));
-    door.read(consistent).expect("the state stays consistent");
-    said
+fn response_to(bytes: &[u8]) -> Vec<u8> {
+    let (mut response, backend) = (Vec::new(), StubBackend::new());
+    let stream = tokio::io::join(ClientBytes { bytes, polls_left: POLLS_BEFORE_EOF }, &mut response);
+    let all = routes(backend.clone()).merge(local_routes(backend.clone()));
+    run_with_timeout(serve_stream(all, stream, Caller::Local { uid: 0 }));
+    backend.read(consistent).expect("the state stays consistent");
+    response
 }
 
 /// Any response to arbitrary bytes is HTTP, and never a 5xx.
 pub fn run(bytes: &[u8]) -> bool {
-    let said = answered(bytes);
-    if said.is_empty() {
+    let response = response_to(bytes);
+    if response.is_empty() {
         return false;
     }
-    let status = said.strip_prefix(b"HTTP/1.1 ").or(said.strip_prefix(b"HTTP/1.0 "));
-    let status = status.unwrap_or_else(|| panic!("not HTTP: {}", String::from_utf8_lossy(&said)));
-    assert!(matches!(status.first(), Some(b'1'..=b'4')), "{}", String::from_utf8_lossy(&said));
+    let status = response.strip_prefix(b"HTTP/1.1 ").or(response.strip_prefix(b"HTTP/1.0 "));
+    let status = status.unwrap_or_else(|| panic!("not HTTP: {}", String::from_utf8_lossy(&response)));
+    assert!(matches!(status.first(), Some(b'1'..=b'4')), "{}", String::from_utf8_lossy(&response));
     if status.first() == Some(&b'4') {
-        refused_in_our_form(&said);
+        assert_json_error(&response);
     }
     status.first() == Some(&b'2')
 }
 
 /// Asserts that an error has a JSON body with a code and a message. Only malformed HTTP gets a bare status.
-fn refused_in_our_form(said: &[u8]) {
-    let text = String::from_utf8_lossy(said);
+fn assert_json_error(response: &[u8]) {
+    let text = String::from_utf8_lossy(response);
     let (head, body) = text.split_once("\r\n\r\n").expect("an answer has a head");
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok());
     let length = length.unwrap_or_else(|| panic!("a refusal is no stream: {text}"));
@@ -280,14 +280,14 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         methods.map(|method| Route {
             method: method.to_uppercase(),
             template: template.clone(),
-            path: filled(template),
+            path: example_path(template),
         })
     });
     routes.collect()
 });
 
 /// Replaces a path template's parameters with example values.
-fn filled(template: &str) -> String {
+fn example_path(template: &str) -> String {
     let name = match template.split('/').nth(2) {
         Some("packages") => "p1",
         Some("fences" | "nodes") => "n2",
@@ -302,14 +302,14 @@ fn filled(template: &str) -> String {
 
 /// The input consists of a route index, the length of the query, the query and the body.
 pub fn request(bytes: &[u8]) -> bool {
-    let (route, rest) = choice(bytes);
-    let (length, rest) = choice(rest);
+    let (route, rest) = split_selector(bytes);
+    let (length, rest) = split_selector(rest);
     let (query, body) = rest.split_at(usize::from(length).min(rest.len()));
     let route = &ROUTES[usize::from(route) % ROUTES.len()];
-    run(&whole(&route.method, &route.path, query, body))
+    run(&encode_request(&route.method, &route.path, query, body))
 }
 
-fn whole(method: &str, path: &str, query: &[u8], body: &[u8]) -> Vec<u8> {
+fn encode_request(method: &str, path: &str, query: &[u8], body: &[u8]) -> Vec<u8> {
     let mut out = format!("{method} {path}").into_bytes();
     if !query.is_empty() {
         out.push(b'?');
@@ -399,19 +399,19 @@ fn requests() -> Vec<(u8, &'static str, String)> {
 pub fn seeds() -> Vec<Vec<u8>> {
     let all = requests().into_iter().map(|(route, query, body)| {
         let route = &ROUTES[usize::from(route)];
-        whole(&route.method, &route.path, query.as_bytes(), body.as_bytes())
+        encode_request(&route.method, &route.path, query.as_bytes(), body.as_bytes())
     });
     let chunked = "PUT /v1/packages/p1 HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
     let mut another = serde_json::json!({ "definition": scene::package() });
     another["definition"]["name"] = "p2".into();
-    let another = whole("PUT", "/v1/packages/p2", b"", another.to_string().as_bytes());
+    let another = encode_request("PUT", "/v1/packages/p2", b"", another.to_string().as_bytes());
     all.chain([chunked.into(), another]).collect()
 }
 
 pub fn request_seeds() -> Vec<Vec<u8>> {
     let seed = |(route, query, body): (u8, &str, String)| {
         let length = u8::try_from(query.len()).expect("seeds are short");
-        chosen(route, &chosen(length, &[query.as_bytes(), body.as_bytes()].concat()))
+        with_selector(route, &with_selector(length, &[query.as_bytes(), body.as_bytes()].concat()))
     };
     requests().into_iter().map(seed).collect()
 }
@@ -421,20 +421,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_of_the_description_is_asked_and_is_served() {
+    fn every_described_route_has_a_valid_example_and_is_served() {
         let (mut taken, mut wrong) = (Vec::new(), Vec::new());
         for (at, query, body) in requests() {
             let route = &ROUTES[usize::from(at)];
             let shown = format!("{} {}", route.method, route.path);
-            let said = answered(&whole(&route.method, &route.path, query.as_bytes(), body.as_bytes()));
-            let said = String::from_utf8_lossy(&said).into_owned();
+            let response = response_to(&encode_request(&route.method, &route.path, query.as_bytes(), body.as_bytes()));
+            let response = String::from_utf8_lossy(&response).into_owned();
             // A long poll has no response yet. Match the `code` field, because the OpenAPI route's body mentions every
             // code.
             let codes = ["no_such_route", "no_such_method", "bad_request"];
-            if codes.iter().any(|code| said.contains(&format!("{{\"code\":\"{code}\""))) {
-                wrong.push(format!("{shown}: {said}"));
+            if codes.iter().any(|code| response.contains(&format!("{{\"code\":\"{code}\""))) {
+                wrong.push(format!("{shown}: {response}"));
             }
-            if said.starts_with("HTTP/1.1 2") {
+            if response.starts_with("HTTP/1.1 2") {
                 taken.push(shown);
             }
         }

@@ -11,16 +11,16 @@ use pkgctl::net::introduction::{
 };
 use pkgctl::package::NodeName;
 
-use super::http::in_time;
-use super::{choice, chosen};
+use super::http::run_with_timeout;
+use super::{split_selector, with_selector};
 
 const SECRET: [u8; 32] = [7; 32];
 const CHANNEL: [u8; 32] = [1; 32];
 
 /// Panics if it is asked for a token. No input can prove the secret, because each handshake has a new nonce.
-struct Gate;
+struct StubService;
 
-impl Tokens for Gate {
+impl Tokens for StubService {
     fn secret(&self) -> Result<Option<SharedSecret>, String> {
         Ok(Some(SharedSecret::of(SECRET)))
     }
@@ -32,17 +32,17 @@ impl Tokens for Gate {
 
 /// The first byte selects a connection to either kind of listener, a listener's reply, or the text of a secret.
 pub fn run(bytes: &[u8]) -> bool {
-    let (which, rest) = choice(bytes);
-    let mut said = Vec::new();
+    let (which, rest) = split_selector(bytes);
+    let mut response = Vec::new();
     let answered = match which % 4 {
         0 => {
-            let mut stream = tokio::io::join(rest, &mut said);
+            let mut stream = tokio::io::join(rest, &mut response);
             let there = SocketAddr::from(([10, 0, 0, 9], 50_000));
-            matches!(in_time(serve_asker(&mut stream, CHANNEL, there, &Gate)), Some(Ok(Some(_))))
+            matches!(run_with_timeout(serve_asker(&mut stream, CHANNEL, there, &StubService)), Some(Ok(Some(_))))
         }
         1 => {
-            let mut stream = tokio::io::join(rest, &mut said);
-            match in_time(serve_inviter(&mut stream, CHANNEL, Gate.secret())) {
+            let mut stream = tokio::io::join(rest, &mut response);
+            match run_with_timeout(serve_inviter(&mut stream, CHANNEL, StubService.secret())) {
                 Some(Ok(Invited::Here(invitation))) => panic!("taken without a proof: {invitation:?}"),
                 Some(Ok(Invited::Not(_))) => true,
                 Some(Err(_)) | None => false,
@@ -54,14 +54,16 @@ pub fn run(bytes: &[u8]) -> bool {
             true
         }),
     };
-    assert!(said.len() < 1 << 10, "a stranger gets a nonce and a sentence");
+    assert!(response.len() < 1 << 10, "a stranger gets a nonce and a sentence");
     answered
 }
 
 fn framed(messages: &[ToListener]) -> Vec<u8> {
     let mut out = Vec::new();
     for message in messages {
-        in_time(frame::write(&mut out, 0, &codec::encode(message))).expect("memory takes it").expect("it fits");
+        run_with_timeout(frame::write(&mut out, 0, &codec::encode(message)))
+            .expect("memory takes it")
+            .expect("it fits");
     }
     out
 }
@@ -81,14 +83,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let to_guest = framed(&[hello(VERSION, Purpose::Invite), proof(Purpose::Invite), invitation()]);
     let joined = Newcomer { cluster: ClusterId(7), node: NodeId(9) };
     vec![
-        chosen(0, &to_member),
-        chosen(0, &framed(&[hello(VERSION + 1, Purpose::Join)])),
-        chosen(0, &to_guest),
-        chosen(1, &to_guest),
-        chosen(1, &framed(&[invitation()])),
-        chosen(2, &codec::encode(&ToCaller::Challenge { nonce })),
-        chosen(2, &codec::encode(&ToCaller::Token { token: "pkgctl1_".to_owned() })),
-        chosen(2, &codec::encode(&ToCaller::Joined(joined))),
-        chosen(3, SharedSecret::of(SECRET).text().as_bytes()),
+        with_selector(0, &to_member),
+        with_selector(0, &framed(&[hello(VERSION + 1, Purpose::Join)])),
+        with_selector(0, &to_guest),
+        with_selector(1, &to_guest),
+        with_selector(1, &framed(&[invitation()])),
+        with_selector(2, &codec::encode(&ToCaller::Challenge { nonce })),
+        with_selector(2, &codec::encode(&ToCaller::Token { token: "pkgctl1_".to_owned() })),
+        with_selector(2, &codec::encode(&ToCaller::Joined(joined))),
+        with_selector(3, SharedSecret::of(SECRET).text().as_bytes()),
     ]
 }

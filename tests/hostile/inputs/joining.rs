@@ -13,13 +13,13 @@ use pkgctl::net::token::JoinToken;
 use pkgctl::package::NodeName;
 use rustls::pki_types::CertificateDer;
 
-use super::http::in_time;
-use super::{choice, chosen, scene};
+use super::http::run_with_timeout;
+use super::{scene, split_selector, with_selector};
 
 /// Accepts every token but has no keeper, which ends the exchange before any port is probed.
-struct Gate;
+struct StubService;
 
-impl JoinService for Gate {
+impl JoinService for StubService {
     async fn check(&self, token_digest: &str, _: &JoinRequest) -> Result<(), String> {
         assert_eq!(token_digest.len(), 64);
         Ok(())
@@ -39,14 +39,14 @@ const TO_MEMBER: u8 = 0;
 /// The first byte selects a connection from an unknown peer, a member's message to a joiner, or a probe of a joiner's
 /// port.
 pub fn run(bytes: &[u8]) -> bool {
-    let (which, rest) = choice(bytes);
+    let (which, rest) = split_selector(bytes);
     match which % 3 {
         TO_MEMBER => {
             let (here, there) = (SocketAddr::from(([10, 0, 0, 1], 7420)), SocketAddr::from(([10, 0, 0, 9], 50_000)));
-            let mut said = Vec::new();
-            let mut stream = tokio::io::join(rest, &mut said);
-            let served = in_time(serve(&mut stream, here, there, &Gate));
-            assert!(said.len() < 4 << 10, "a stranger gets a sentence");
+            let mut response = Vec::new();
+            let mut stream = tokio::io::join(rest, &mut response);
+            let served = run_with_timeout(serve(&mut stream, here, there, &StubService));
+            assert!(response.len() < 4 << 10, "a stranger gets a sentence");
             matches!(served, Some(Ok(())))
         }
         1 => codec::decode::<ToJoiner>(rest).is_ok(),
@@ -72,16 +72,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let framed = |message: &ToMember| {
         let mut out = Vec::new();
-        in_time(frame::write(&mut out, 0, &codec::encode(message))).expect("memory takes it").expect("it fits");
-        chosen(TO_MEMBER, &out)
+        run_with_timeout(frame::write(&mut out, 0, &codec::encode(message)))
+            .expect("memory takes it")
+            .expect("it fits");
+        with_selector(TO_MEMBER, &out)
     };
     let probe = ToJoiner::Probe { keeper: ask.address, ping: vec![1, 2, 3] };
     vec![
         framed(&ToMember::Ask(ask)),
         framed(&ToMember::Seen { pong: Some(vec![1]) }),
-        chosen(1, &codec::encode(&probe)),
-        chosen(1, &codec::encode(&ToJoiner::Refused { why: "no".to_owned() })),
-        chosen(2, b"PKGJ\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0"),
+        with_selector(1, &codec::encode(&probe)),
+        with_selector(1, &codec::encode(&ToJoiner::Refused { why: "no".to_owned() })),
+        with_selector(2, b"PKGJ\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0"),
     ]
 }
 
@@ -101,7 +103,7 @@ pub fn token_seeds() -> Vec<Vec<u8>> {
 pub fn certificate(bytes: &[u8]) -> bool {
     static AUTHORITY: LazyLock<Authority> =
         LazyLock::new(|| Authority::create(scene::CLUSTER, "test").expect("a key can be made"));
-    let (which, rest) = choice(bytes);
+    let (which, rest) = split_selector(bytes);
     let request = match which % 3 {
         0 => {
             let bearer = Bearer::of(&CertificateDer::from(rest));

@@ -15,7 +15,7 @@ use pkgctl::package::{IpResource, Millis, PackageName, ResourceName};
 use serde::de::DeserializeOwned;
 
 use super::datagrams::messages;
-use super::{choice, chosen};
+use super::{split_selector, with_selector};
 
 const ME: NodeId = NodeId(1);
 const NONCE: Nonce = Nonce(77);
@@ -49,17 +49,17 @@ pub fn run(bytes: &[u8]) -> bool {
                 agent.push(part);
                 while let Ok(Some(frame)) = agent.pop::<ToKeeper>() {
                     taken += 1;
-                    told(&core.handle(now(at), Input::Frame(frame)));
+                    assert_decodable(&core.handle(now(at), Input::Frame(frame)));
                 }
             }
             DATAGRAM => {
                 let Ok(message) = codec::decode::<Message>(part) else { continue };
                 taken += 1;
-                told(&core.handle(now(at), Input::Datagram { from: NodeId(from.into()), message }));
+                assert_decodable(&core.handle(now(at), Input::Datagram { from: NodeId(from.into()), message }));
             }
             _ => {
                 at += Duration::from_millis(u64::from(from) * 10);
-                told(&core.handle(now(at), Input::Tick));
+                assert_decodable(&core.handle(now(at), Input::Tick));
             }
         }
         let _ = core.next_wake(now(at));
@@ -73,7 +73,7 @@ fn now(at: Duration) -> Now {
 }
 
 /// Asserts that the agent can decode every frame that the keeper sends.
-fn told(effects: &[Effect]) {
+fn assert_decodable(effects: &[Effect]) {
     for effect in effects {
         if let Effect::Tell(word) = effect {
             let bytes = encode(word, FRAME_MAX_BYTES).expect("a keeper's word fits a frame");
@@ -159,11 +159,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Messages between the keeper, a leash and its init.
 pub fn leash(bytes: &[u8]) -> bool {
-    let (which, rest) = choice(bytes);
+    let (which, rest) = split_selector(bytes);
     match which % 4 {
-        0 => comes_back::<FromLeash>(rest),
-        1 => comes_back::<ExecRequest>(rest),
-        2 => comes_back::<FromInit>(rest),
+        0 => round_trips::<FromLeash>(rest),
+        1 => round_trips::<ExecRequest>(rest),
+        2 => round_trips::<FromInit>(rest),
         _ => deadline(rest).is_some_and(|at| {
             assert_eq!(deadline_bytes(at), rest);
             true
@@ -171,7 +171,7 @@ pub fn leash(bytes: &[u8]) -> bool {
     }
 }
 
-fn comes_back<T: DeserializeOwned + serde::Serialize + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
+fn round_trips<T: DeserializeOwned + serde::Serialize + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
     let Ok(value) = codec::decode::<T>(bytes) else { return false };
     assert_eq!(codec::decode::<T>(&codec::encode(&value)), Ok(value));
     true
@@ -187,10 +187,10 @@ pub fn leash_seeds() -> Vec<Vec<u8>> {
         ends_whole: true,
     };
     vec![
-        chosen(0, &codec::encode(&FromLeash::Init { fifo: true })),
-        chosen(1, &codec::encode(&exec)),
-        chosen(2, &codec::encode(&FromInit::Ready { random_pids: true, fifo: false })),
-        chosen(2, &codec::encode(&FromInit::Exited { op: 1, exit: Exit::Signal(9), left_others: true })),
-        chosen(3, &deadline_bytes(BootTime(1))),
+        with_selector(0, &codec::encode(&FromLeash::Init { fifo: true })),
+        with_selector(1, &codec::encode(&exec)),
+        with_selector(2, &codec::encode(&FromInit::Ready { random_pids: true, fifo: false })),
+        with_selector(2, &codec::encode(&FromInit::Exited { op: 1, exit: Exit::Signal(9), left_others: true })),
+        with_selector(3, &deadline_bytes(BootTime(1))),
     ]
 }

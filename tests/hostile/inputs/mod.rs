@@ -58,11 +58,11 @@ pub fn named(name: &str) -> &'static Input {
 }
 
 /// Splits off the first byte, which selects a mode.
-fn choice(bytes: &[u8]) -> (u8, &[u8]) {
+fn split_selector(bytes: &[u8]) -> (u8, &[u8]) {
     bytes.split_first().map_or((0, bytes), |(first, rest)| (*first, rest))
 }
 
-/// The inverse of [`choice`].
-fn chosen(first: u8, rest: &[u8]) -> Vec<u8> {
+/// The inverse of [`split_selector`].
+fn with_selector(first: u8, rest: &[u8]) -> Vec<u8> {
     [&[first], rest].concat()
 }

@@ -16,8 +16,8 @@ use pkgctl::raft::{Committed, PeerCall, PeerService, ProposeError};
 
 use serde::de::DeserializeOwned;
 
-use super::http::in_time;
-use super::{choice, chosen, scene};
+use super::http::run_with_timeout;
+use super::{scene, split_selector, with_selector};
 
 const ANSWER_MAX_BYTES: usize = 64 << 20;
 const REQUESTS: u8 = 0;
@@ -48,15 +48,15 @@ fn reads<T: DeserializeOwned>(body: &[u8]) -> bool {
 
 /// Arbitrary requests or responses from a member.
 pub fn run(bytes: &[u8]) -> bool {
-    let (mode, mut rest) = choice(bytes);
+    let (mode, mut rest) = split_selector(bytes);
     if mode & 1 == REQUESTS {
         let mut answers = Vec::new();
         let mut stream = tokio::io::join(rest, &mut answers);
         let reader = Reader { understood: AtomicBool::new(false) };
-        in_time(serve(&mut stream, NodeId(2), &reader, || Standing::Known));
+        run_with_timeout(serve(&mut stream, NodeId(2), &reader, || Standing::Known));
         return reader.understood.into_inner();
     }
-    match in_time(frame::read(&mut rest, ANSWER_MAX_BYTES)).expect("memory does not keep one waiting") {
+    match run_with_timeout(frame::read(&mut rest, ANSWER_MAX_BYTES)).expect("memory does not keep one waiting") {
         Ok((_, body)) => {
             let raft = [reads::<Answer<Appended>>(&body), reads::<Answer<Asked>>(&body), reads::<Answer<Vote>>(&body)];
             let rest = [
@@ -96,14 +96,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let framed = |kind: u8, body: &[u8]| {
         let mut out = Vec::new();
-        in_time(frame::write(&mut out, kind, body)).expect("memory takes it").expect("it fits");
+        run_with_timeout(frame::write(&mut out, kind, body)).expect("memory takes it").expect("it fits");
         out
     };
     let asked: Answer<Asked> = Ok(Asked { vote, granted: true, last: mark });
     let appended: Answer<Appended> = Ok(Appended::UpTo(mark));
     let answers = [codec::encode(&asked), codec::encode(&appended)];
     let all = calls.iter().flat_map(|(call, body)| framed(*call as u8, body)).collect::<Vec<u8>>();
-    let requests = calls.iter().map(|(call, body)| chosen(REQUESTS, &framed(*call as u8, body)));
-    let answers = answers.iter().map(|body| chosen(1, &framed(0, body)));
-    requests.chain(answers).chain([chosen(REQUESTS, &all)]).collect()
+    let requests = calls.iter().map(|(call, body)| with_selector(REQUESTS, &framed(*call as u8, body)));
+    let answers = answers.iter().map(|body| with_selector(1, &framed(0, body)));
+    requests.chain(answers).chain([with_selector(REQUESTS, &all)]).collect()
 }

@@ -18,11 +18,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::peers::records;
-use super::{choice, chosen, scene};
+use super::{scene, split_selector, with_selector};
 
 /// Decodes a stored record, both with and without its checksum.
 pub fn record(bytes: &[u8]) -> bool {
-    let (which, rest) = choice(bytes);
+    let (which, rest) = split_selector(bytes);
     match which % 4 {
         0 => read::<LogRecord>(rest),
         1 => read::<Vote>(rest),
@@ -39,9 +39,12 @@ fn read<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) -> bo
 }
 
 pub fn record_seeds() -> Vec<Vec<u8>> {
-    let mut seeds: Vec<Vec<u8>> = records().iter().map(|record| chosen(0, &codec::encode(record))).collect();
-    seeds.extend([chosen(0, &codec::seal(&records()[0])), chosen(1, &codec::encode(&VOTE))]);
-    seeds.extend([chosen(2, &codec::encode(&mark(3))), chosen(3, &codec::encode(&SnapshotHead::default()))]);
+    let mut seeds: Vec<Vec<u8>> = records().iter().map(|record| with_selector(0, &codec::encode(record))).collect();
+    seeds.extend([with_selector(0, &codec::seal(&records()[0])), with_selector(1, &codec::encode(&VOTE))]);
+    seeds.extend([
+        with_selector(2, &codec::encode(&mark(3))),
+        with_selector(3, &codec::encode(&SnapshotHead::default())),
+    ]);
     seeds
 }
 
@@ -98,7 +101,7 @@ struct Tail {
 
 impl Image {
     /// An intact store after a snapshot, a purge and a few more entries.
-    fn whole() -> Self {
+    fn intact() -> Self {
         let node = r#"{"version":1,"cluster":"7","node":1,"profile":"default","engine":"memory"}"#;
         let mut tail = vec![0; 1024];
         for (turn, last) in [(8, LAST - 1), (9, LAST)] {
@@ -247,40 +250,40 @@ thread_local! {
 
 /// The state that a node must not lose.
 #[derive(Debug, PartialEq)]
-struct Kept {
+struct DurableState {
     vote: Option<Vote>,
     snapshot: Option<Snapshot>,
     entries: Vec<LogRecord>,
 }
 
-fn kept(store: &OpenStore<Memory>) -> Kept {
+fn durable_state(store: &OpenStore<Memory>) -> DurableState {
     let entries = store.log.records(0..u64::MAX).expect("an open store is read");
-    Kept {
+    DurableState {
         vote: store.log.vote().expect("an open store is read"),
         snapshot: store.newest.clone(),
         entries: entries.iter().map(|record| LogRecord::clone(record)).collect(),
     }
 }
 
-static WHOLE: LazyLock<Image> = LazyLock::new(Image::whole);
+static INTACT: LazyLock<Image> = LazyLock::new(Image::intact);
 
 /// Damage to one part of a store (its table or one file) is either detected or harmless. Damage to several parts can
 /// destroy the evidence too, so it is only required not to cause a panic.
 pub fn run(bytes: &[u8]) -> bool {
     const DAMAGES_MAX: usize = 16;
-    let mut image = WHOLE.clone();
+    let mut image = INTACT.clone();
     let places: Vec<Place> = bytes.as_chunks().0.iter().take(DAMAGES_MAX).map(|how| image.damage(*how)).collect();
     let one_part = places.windows(2).all(|two| two[0] == two[1]);
     TESTBED.with(|testbed| {
         let found = match testbed.open(&image) {
-            Ok(store) => kept(&store),
+            Ok(store) => durable_state(&store),
             Err(e) => {
                 assert!(!places.is_empty(), "a whole store is refused: {e}");
                 return false;
             }
         };
         if one_part {
-            let expected = kept(&testbed.open(&WHOLE).unwrap_or_else(|e| panic!("a whole store opens: {e}")));
+            let expected = durable_state(&testbed.open(&INTACT).unwrap_or_else(|e| panic!("a whole store opens: {e}")));
             assert_eq!(found, expected, "something was lost without a word");
         }
         true

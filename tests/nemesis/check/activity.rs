@@ -9,24 +9,24 @@ use pkgctl::lab::verdict::{FaultWindow, judge};
 use pkgctl::lab::{Lab, Life, Moment, Observer, Probe, read_lives};
 
 use super::tokens::Tokens;
-use crate::field::Target;
+use crate::testbed::Target;
 
 /// Ten packages are probed; together that is a probe every five milliseconds.
 const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// Consecutive windows overlap by this much, so that a split-brain across their boundary is detected.
-const EDGE: Duration = Duration::from_secs(5);
+const WINDOW_OVERLAP: Duration = Duration::from_secs(5);
 /// The maximum interval between checks. The shared map holds about a minute of heartbeats.
-pub const LOOK_EVERY: Duration = Duration::from_secs(15);
+pub const CHECK_EVERY: Duration = Duration::from_secs(15);
 
 /// Identifies one run of a program by its token, node and PID.
-pub type Start = (u64, String, u64);
+pub type Instance = (u64, String, u64);
 
 /// The recent observations of one package.
 pub struct Watch {
     observer: Observer,
-    beats: BTreeMap<Start, Vec<Moment>>,
+    beats: BTreeMap<Instance, Vec<Moment>>,
     /// The time of the last heartbeat read from each instance.
-    read: BTreeMap<Start, Moment>,
+    read: BTreeMap<Instance, Moment>,
     tokens: Tokens,
     judged: Moment,
     pub answered: usize,
@@ -48,14 +48,14 @@ impl Watch {
     }
 
     /// Reads and checks the activity since the previous call.
-    pub fn look(&mut self, lab: &Lab, of: &Target) -> Result<()> {
+    pub fn check(&mut self, lab: &Lab, of: &Target) -> Result<()> {
         self.read(of)?;
         let observer = std::mem::replace(&mut self.observer, Observer::start_every(lab, of.at, PROBE_EVERY)?);
         self.judge(&observer.finish(), of)
     }
 
     /// The latest heartbeat of each instance.
-    pub fn last_acts(&self) -> impl Iterator<Item = (&Start, Moment)> {
+    pub fn last_heartbeats(&self) -> impl Iterator<Item = (&Instance, Moment)> {
         self.read.iter().map(|(start, at)| (start, *at))
     }
 
@@ -87,7 +87,7 @@ impl Watch {
 
     fn judge(&mut self, probes: &[Probe], of: &Target) -> Result<()> {
         let to = Moment::now();
-        let life = |(start, beats): (&Start, &Vec<Moment>)| {
+        let life = |(start, beats): (&Instance, &Vec<Moment>)| {
             let (token, node, pid) = start.clone();
             Life { node, token, pid, beats: beats.clone(), forgotten: 0 }
         };
@@ -100,7 +100,8 @@ impl Watch {
             let spans = lives.iter().filter_map(|l| Some((&l.node, l.token, *l.beats.first()?, *l.beats.last()?)));
             bail!("two nodes acted for {} at once: {verdict:?}; {:?}", of.name, spans.collect::<Vec<_>>());
         }
-        self.judged = Moment(to.0.saturating_sub(u64::try_from(EDGE.as_nanos()).unwrap_or(0))).max(self.judged);
+        self.judged =
+            Moment(to.0.saturating_sub(u64::try_from(WINDOW_OVERLAP.as_nanos()).unwrap_or(0))).max(self.judged);
         let keep = self.judged;
         self.beats.values_mut().for_each(|beats| beats.retain(|beat| *beat >= keep));
         self.beats.retain(|_, beats| !beats.is_empty());

@@ -9,8 +9,8 @@ use pkgctl::engine::state::Desired;
 use pkgctl::engine::view::PackageView;
 use pkgctl::lab::wait_until;
 
-use crate::asker::{Asker, Said};
-use crate::field::{Field, NODES};
+use crate::api_client::{ApiClient, Response};
+use crate::testbed::{NODES, Testbed};
 use crate::timeline::Timeline;
 
 /// Forty lease durations, which is ample for a loaded machine.
@@ -19,8 +19,8 @@ pub const ALIVE_WITHIN: Duration = Duration::from_secs(60);
 const WHOLE_WITHIN: Duration = Duration::from_secs(180);
 
 /// The status from the first node whose view is not stale.
-pub fn status(field: &Field, asker: &Asker) -> Option<Status> {
-    NODES.iter().filter(|node| field.is_on(node)).find_map(|node| asker.status(&field.socket(node)))
+pub fn status(testbed: &Testbed, api: &ApiClient) -> Option<Status> {
+    NODES.iter().filter(|node| testbed.is_on(node)).find_map(|node| api.status(&testbed.socket(node)))
 }
 
 fn eligible(view: &PackageView, out: &BTreeSet<&'static str>) -> bool {
@@ -33,26 +33,26 @@ fn eligible(view: &PackageView, out: &BTreeSet<&'static str>) -> bool {
 /// `commanded` are the packages that operators may have stopped, which are run again. `out` are the nodes that are
 /// currently not members.
 pub fn check(
-    field: &Field,
-    asker: &Asker,
+    testbed: &Testbed,
+    api: &ApiClient,
     commanded: &BTreeSet<usize>,
     out: &BTreeSet<&'static str>,
     timeline: &Timeline,
 ) -> Result<usize> {
     let mut left = commanded.clone();
-    left.retain(|number| !run(field, asker, *number));
+    left.retain(|number| !run(testbed, api, *number));
     let mut waiting = Vec::new();
     let alive = wait_until(ALIVE_WITHIN, || {
-        left.retain(|number| !run(field, asker, *number));
-        let views = status(field, asker)?.packages;
-        let mut due = field.targets.iter().filter_map(|t| views.iter().find(|v| v.name.as_str() == t.name));
+        left.retain(|number| !run(testbed, api, *number));
+        let views = status(testbed, api)?.packages;
+        let mut due = testbed.targets.iter().filter_map(|t| views.iter().find(|v| v.name.as_str() == t.name));
         waiting = due.by_ref().filter(|v| eligible(v, out) && v.state.word() != "running").map(headline).collect();
         (waiting.is_empty() && left.is_empty()).then_some(())
     });
     if alive.is_none() {
         bail!("not alive {ALIVE_WITHIN:?} after the heal: {waiting:?}; commands not taken for {left:?}");
     }
-    revive(field, asker, out, timeline)
+    revive(testbed, api, out, timeline)
 }
 
 /// A package's state, and each node's eligibility.
@@ -61,36 +61,36 @@ pub fn headline(view: &PackageView) -> String {
     format!("{} is {} ({})", view.name, view.headline(), nodes.join(", "))
 }
 
-fn run(field: &Field, asker: &Asker, number: usize) -> bool {
-    let path = format!("/v1/packages/{}/run", field.targets[number].name);
-    let mut on = NODES.iter().filter(|node| field.is_on(node));
+fn run(testbed: &Testbed, api: &ApiClient, number: usize) -> bool {
+    let path = format!("/v1/packages/{}/run", testbed.targets[number].name);
+    let mut on = NODES.iter().filter(|node| testbed.is_on(node));
     on.any(|node| {
-        let said = asker.ask(&field.socket(node), "POST", &path, Some(b"{}".to_vec()));
-        matches!(said, Said::Answer { status: 200, .. })
+        let response = api.request(&testbed.socket(node), "POST", &path, Some(b"{}".to_vec()));
+        matches!(response, Response::Answer { status: 200, .. })
     })
 }
 
 /// Issues `run`, as an operator would, for packages that have no eligible node after failed starts. They must then
 /// start.
-fn revive(field: &Field, asker: &Asker, out: &BTreeSet<&'static str>, timeline: &Timeline) -> Result<usize> {
+fn revive(testbed: &Testbed, api: &ApiClient, out: &BTreeSet<&'static str>, timeline: &Timeline) -> Result<usize> {
     let mut revived = BTreeSet::new();
     let mut waiting = Vec::new();
     let all = wait_until(ALIVE_WITHIN, || {
-        let views = status(field, asker)?.packages;
+        let views = status(testbed, api)?.packages;
         waiting.clear();
-        for (number, target) in field.targets.iter().enumerate() {
+        for (number, target) in testbed.targets.iter().enumerate() {
             let view = views.iter().find(|v| v.name.as_str() == target.name)?;
             if view.state.word() == "running" {
                 continue;
             }
             waiting.push(headline(view));
             let ownable = target.nodes.iter().any(|node| !out.contains(node));
-            if !eligible(view, out) && ownable && run(field, asker, number) && revived.insert(number) {
-                timeline.say(format!("run again: {}", headline(view)));
+            if !eligible(view, out) && ownable && run(testbed, api, number) && revived.insert(number) {
+                timeline.log(format!("run again: {}", headline(view)));
             }
         }
-        let no_node = |t: &&crate::field::Target| t.nodes.iter().all(|node| out.contains(node));
-        (waiting.len() <= field.targets.iter().filter(no_node).count()).then_some(())
+        let no_node = |t: &&crate::testbed::Target| t.nodes.iter().all(|node| out.contains(node));
+        (waiting.len() <= testbed.targets.iter().filter(no_node).count()).then_some(())
     });
     match all {
         Some(()) => Ok(revived.len()),
@@ -99,21 +99,26 @@ fn revive(field: &Field, asker: &Asker, out: &BTreeSet<&'static str>, timeline: 
 }
 
 /// Waits until every node is a responsive member with a session. Removed nodes are joined again.
-pub fn whole(field: &Field, asker: &Asker, removed: &mut BTreeSet<&'static str>, timeline: &Timeline) -> Result<()> {
+pub fn wait_for_all_members(
+    testbed: &Testbed,
+    api: &ApiClient,
+    removed: &mut BTreeSet<&'static str>,
+    timeline: &Timeline,
+) -> Result<()> {
     let mut why = String::new();
     let whole = wait_until(WHOLE_WITHIN, || {
-        match missing(field, asker) {
+        match missing(testbed, api) {
             None => "no leader vouches for anybody".clone_into(&mut why),
             Some(Missing::Nothing) => return Some(Ok(())),
             Some(Missing::Waiting(what)) => why = what,
-            Some(Missing::Stranger(node)) => {
-                timeline.say(format!("{node} is a member and does not know it: it is removed, to join again"));
-                remove(field, asker, node);
+            Some(Missing::IncompleteJoin(node)) => {
+                timeline.log(format!("{node} is a member and does not know it: it is removed, to join again"));
+                remove(testbed, api, node);
             }
             Some(Missing::Member(node)) => {
-                timeline.say(format!("{node} joins again"));
+                timeline.log(format!("{node} joins again"));
                 removed.remove(node);
-                if let Err(e) = rejoin(field, asker, node) {
+                if let Err(e) = rejoin(testbed, api, node) {
                     return Some(Err(e));
                 }
             }
@@ -130,16 +135,18 @@ enum Missing {
     /// This node must join again.
     Member(&'static str),
     /// This node was admitted, but lost power before it learned of that.
-    Stranger(&'static str),
+    IncompleteJoin(&'static str),
 }
 
-fn missing(field: &Field, asker: &Asker) -> Option<Missing> {
-    let cluster = status(field, asker)?.cluster?;
+fn missing(testbed: &Testbed, api: &ApiClient) -> Option<Missing> {
+    let cluster = status(testbed, api)?.cluster?;
     for node in NODES {
         match cluster.nodes.iter().find(|n| n.name.as_str() == node) {
             None => return Some(Missing::Member(node)),
             Some(n) if n.leaving => return Some(Missing::Waiting(format!("{node} is being removed"))),
-            Some(n) if n.session.is_none() && is_stranger(field, asker, node) => return Some(Missing::Stranger(node)),
+            Some(n) if n.session.is_none() && is_unconfigured(testbed, api, node) => {
+                return Some(Missing::IncompleteJoin(node));
+            }
             Some(n) if n.session.is_none() || n.silent || !n.voter || !n.lease_voter => {
                 return Some(Missing::Waiting(format!("{n:?}")));
             }
@@ -151,28 +158,29 @@ fn missing(field: &Field, asker: &Asker) -> Option<Missing> {
 }
 
 /// Whether a node's own agent is in no cluster.
-fn is_stranger(field: &Field, asker: &Asker, node: &str) -> bool {
+fn is_unconfigured(testbed: &Testbed, api: &ApiClient, node: &str) -> bool {
     // Only an agent outside any cluster answers a package query with `no_cluster`.
-    let said = asker.ask(&field.socket(node), "GET", "/v1/packages/none", None);
-    matches!(said, Said::Answer { status: 409, body } if String::from_utf8_lossy(&body).contains("\"no_cluster\""))
+    let response = api.request(&testbed.socket(node), "GET", "/v1/packages/none", None);
+    matches!(response, Response::Answer { status: 409, body } if String::from_utf8_lossy(&body).contains("\"no_cluster\""))
 }
 
 /// Tries to remove a node. If the request is refused, the caller's next poll retries it.
-fn remove(field: &Field, asker: &Asker, node: &str) {
+fn remove(testbed: &Testbed, api: &ApiClient, node: &str) {
     let body = serde_json::json!({ "node": node }).to_string();
     for other in NODES.iter().filter(|other| **other != node) {
-        let said = asker.ask(&field.socket(other), "POST", "/v1/cluster/remove", Some(body.clone().into_bytes()));
-        if matches!(said, Said::Answer { status: 200, .. }) {
+        let response =
+            api.request(&testbed.socket(other), "POST", "/v1/cluster/remove", Some(body.clone().into_bytes()));
+        if matches!(response, Response::Answer { status: 200, .. }) {
             return;
         }
     }
 }
 
-fn rejoin(field: &Field, asker: &Asker, node: &str) -> Result<()> {
-    if field.is_on(node) {
-        field.lab.power_off(node)?;
+fn rejoin(testbed: &Testbed, api: &ApiClient, node: &str) -> Result<()> {
+    if testbed.is_on(node) {
+        testbed.lab.power_off(node)?;
     }
-    field.forget(node)?;
-    field.lab.power_on(node)?;
-    field.join(node, asker)
+    testbed.discard_state(node)?;
+    testbed.lab.power_on(node)?;
+    testbed.join(node, api)
 }

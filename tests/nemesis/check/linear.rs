@@ -18,7 +18,7 @@ use pkgctl::lab::Moment;
 use stateright::semantics::register::{Register, RegisterOp, RegisterRet};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 
-use crate::history::{Op, Outcome, Value, What};
+use crate::history::{Op, OpKind, Outcome, Value};
 
 /// The largest piece for the exhaustive search, which can take exponential time on an incorrect history.
 const SEARCH_MAX: usize = 24;
@@ -55,7 +55,7 @@ pub fn check(first: Value, ops: &[Op], last: Value) -> Result<Linear, String> {
     }
     in_order(&placed)?;
     refusals_have_a_reason(ops, &placed, &places)?;
-    end_by_what_was_seen(&mut placed);
+    bound_open_writes(&mut placed);
     let (searched, unsearched) = search(first, &placed, &chain)?;
     let may_come = |op: &&Op| {
         op.write()
@@ -68,8 +68,8 @@ pub fn check(first: Value, ops: &[Op], last: Value) -> Result<Linear, String> {
 fn chain(first: Value, ops: &[Op], last: Value) -> Result<Vec<Value>, String> {
     let seen = |value: Value| {
         let by = |op: &Op| match op.what {
-            What::Read(read) => read == value,
-            What::Write { from, .. } => from == value,
+            OpKind::Read(read) => read == value,
+            OpKind::Write { from, .. } => from == value,
         };
         value == last || ops.iter().any(by)
     };
@@ -106,9 +106,9 @@ fn place<'a>(ops: &'a [Op], places: &BTreeMap<Value, usize>) -> Result<Vec<Place
     let mut placed = Vec::new();
     for op in ops {
         let (value, writes) = match op.what {
-            What::Read(value) => (value, false),
-            What::Write { to, outcome: Outcome::Done | Outcome::Open, .. } => (to, true),
-            What::Write { outcome: Outcome::Refused | Outcome::NotTaken, .. } => continue,
+            OpKind::Read(value) => (value, false),
+            OpKind::Write { to, outcome: Outcome::Done | Outcome::Open, .. } => (to, true),
+            OpKind::Write { outcome: Outcome::Refused | Outcome::NotTaken, .. } => continue,
         };
         let by = op.returned.unwrap_or(Moment(u64::MAX));
         match places.get(&value) {
@@ -161,7 +161,7 @@ fn refusals_have_a_reason(ops: &[Op], placed: &[Placed], places: &BTreeMap<Value
 }
 
 /// Bounds each open write by the end of the first operation that observed its effect.
-fn end_by_what_was_seen(placed: &mut [Placed]) {
+fn bound_open_writes(placed: &mut [Placed]) {
     let seen = |write: &Placed| {
         let after = |p: &&Placed| p.place > write.place || (p.place == write.place && !p.writes);
         placed.iter().filter(after).map(|p| p.by).min()
@@ -229,17 +229,17 @@ fn tested(first: Value, piece: &[&Placed], chain: &[Value]) -> bool {
 mod tests {
     use super::*;
 
-    fn op(client: usize, from: u64, to: u64, what: What) -> Op {
+    fn op(client: usize, from: u64, to: u64, what: OpKind) -> Op {
         let returned = (to > 0).then_some(Moment(to));
         Op { client, node: "n1", register: "r", invoked: Moment(from), returned, what }
     }
 
     fn read(from: u64, to: u64, value: Value) -> Op {
-        op(1, from, to, What::Read(value))
+        op(1, from, to, OpKind::Read(value))
     }
 
     fn write(from: u64, to: u64, old: Value, new: Value, outcome: Outcome) -> Op {
-        op(2, from, to, What::Write { from: old, to: new, outcome })
+        op(2, from, to, OpKind::Write { from: old, to: new, outcome })
     }
 
     fn refused(ops: &[Op], last: Value, because: &str) {
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_was_none_is_caught() {
+    fn an_applied_or_unjustified_refusal_is_caught() {
         refused(&[write(1, 2, 0, 1, Outcome::NotTaken), read(3, 4, 1)], 1, "refused took effect");
         refused(&[write(1, 2, 0, 1, Outcome::Refused)], 0, "nobody had replaced");
     }
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_open_write_is_carried_on_only_while_what_it_replaces_is_there() {
+    fn an_open_write_is_carried_over_only_while_its_old_value_is_current() {
         let open = write(1, 0, 0, 1, Outcome::Open);
         assert_eq!(check(0, std::slice::from_ref(&open), 0).unwrap().carried.len(), 1);
         let overtaken = [open.clone(), write(2, 3, 0, 2, Outcome::Done)];

@@ -2,7 +2,7 @@
 
 pub mod activity;
 pub mod alive;
+pub mod durability;
 pub mod idle;
-pub mod kept;
 pub mod linear;
 pub mod tokens;

@@ -42,14 +42,14 @@ mod tests {
     }
 
     #[test]
-    fn rising_tokens_pass_and_a_program_may_start_again_under_its_own() {
+    fn rising_tokens_and_restarts_with_the_same_token_pass() {
         let mut tokens = Tokens::default();
         tokens.check(&[life("n1", 5, 10), life("n1", 5, 20)]).unwrap();
         tokens.check(&[life("n1", 5, 20), life("n2", 7, 30)]).unwrap();
     }
 
     #[test]
-    fn a_token_of_two_nodes_and_one_that_falls_are_caught() {
+    fn shared_and_decreasing_tokens_are_caught() {
         let mut tokens = Tokens::default();
         assert!(tokens.check(&[life("n1", 5, 10), life("n2", 5, 20)]).is_err());
         let mut tokens = Tokens::default();

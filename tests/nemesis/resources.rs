@@ -12,22 +12,22 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use pkgctl::lab::SharedDisk;
 
-use crate::field::PKGCTL;
+use crate::testbed::PKGCTL;
 
 /// Determines how quickly a script detects that its program has exited.
 const CHECK: &str = "check = { every = \"500ms\", failures = 2 }\n";
 
 #[derive(Debug)]
-pub struct Held {
+pub struct Resources {
     /// The control script, or `None` if the program runs directly.
     script: Option<PathBuf>,
     /// The disk and mount point of a filesystem that precedes the program.
     disk: Option<(SharedDisk, PathBuf)>,
 }
 
-impl Held {
+impl Resources {
     /// Every third package gets a script, and every fourth a filesystem. Their files are in `scratch`.
-    pub fn drawn(number: usize, name: &str, scratch: &Path) -> Self {
+    pub fn new(number: usize, name: &str, scratch: &Path) -> Self {
         let script = (number % 3 == 2).then(|| scratch.join(name));
         let made = (number % 4 == 1).then(|| SharedDisk::make(&scratch.join(format!("{name}.image"))));
         let disk = made.and_then(|made| match made {
@@ -41,7 +41,7 @@ impl Held {
     }
 
     /// The resources as TOML. The last one listens on `at` and records heartbeats.
-    pub fn resources(&self, at: SocketAddr, beats: &Path, restarts: u32) -> Result<String> {
+    pub fn to_toml(&self, at: SocketAddr, beats: &Path, restarts: u32) -> Result<String> {
         let (at, beats) = (at.to_string(), beats.display().to_string());
         let words = ["demo-program", "--listen", &at, "--beats", &beats];
         let restarts = format!("restarts = {restarts}\n");

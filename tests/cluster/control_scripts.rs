@@ -32,7 +32,7 @@ fn runs_on(bench: &Bench, node: &str) -> bool {
 }
 
 #[lab]
-fn a_control_script_runs_unchanged_is_restarted_when_it_says_that_it_is_down_and_moves() {
+fn a_control_script_runs_restarts_when_its_status_fails_and_moves() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let script = bench.lab.scratch().join("testpkg1");
@@ -65,11 +65,11 @@ fn a_control_script_runs_unchanged_is_restarted_when_it_says_that_it_is_down_and
     let token = bench.token();
     bench.lab.power_off("n2").unwrap();
     bench.lab.power_on("n2").unwrap();
-    bench.runs_anew(token);
+    bench.wait_for_new_ownership(token);
 }
 
 #[lab]
-fn a_start_that_fails_is_cleaned_up_after_by_the_script_itself_before_another_node_tries() {
+fn a_failed_start_runs_the_scripts_stop_before_another_node_tries() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let script = bench.lab.scratch().join("testpkg1");
@@ -89,7 +89,7 @@ fn a_start_that_fails_is_cleaned_up_after_by_the_script_itself_before_another_no
 }
 
 #[lab]
-fn an_ocf_agent_runs_with_its_parameters_and_what_a_crash_has_left_keeps_no_start() {
+fn an_ocf_agent_gets_its_parameters_and_starts_despite_a_stale_pid_file() {
     if !Path::new("/usr/lib/ocf/resource.d/heartbeat/anything").exists() {
         return test_support::skip!("there are no OCF agents here; install resource-agents");
     }

@@ -10,9 +10,9 @@ use pkgctl::api::types::{DefineRequest, IssuedToken};
 use pkgctl::lab::{Lab, LabError, LabNode, LabSpec, NodeProcess, floating_address, wait_until};
 use pkgctl::package::{Package, parse};
 
-use crate::asker::{Asker, Said};
+use crate::api_client::{ApiClient, Response};
 use crate::check::alive::headline;
-use crate::held::Held;
+use crate::resources::Resources;
 use test_support::Random;
 
 pub const PKGCTL: &str = env!("CARGO_BIN_EXE_pkgctl");
@@ -26,7 +26,7 @@ pub const PACKAGES: usize = 10;
 /// Packages that never run. Clients use their descriptions as registers.
 pub const REGISTERS: [&str; 2] = ["register1", "register2"];
 const PORT: u16 = 8080;
-const VERB_WITHIN: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time for an agent to answer, or a package to start, in the absence of faults.
 const SETUP_WITHIN: Duration = Duration::from_secs(120);
 
@@ -38,11 +38,11 @@ pub struct Target {
     pub at: SocketAddr,
     /// The shared map in which only this package's programs record their heartbeats.
     pub beats: PathBuf,
-    held: Held,
+    resources: Resources,
 }
 
 /// The cluster, healthy when it is built.
-pub struct Field {
+pub struct Testbed {
     pub lab: Lab,
     pub targets: Vec<Target>,
 }
@@ -58,7 +58,7 @@ fn unleased(place: &LabNode) -> Vec<String> {
     role.into_iter().chain(agent(place)).chain(["--no-keeper".to_owned()]).collect()
 }
 
-impl Field {
+impl Testbed {
     /// Builds the nodes without creating a cluster. Disabling `leased` tests that the checks detect a split-brain.
     /// Returns `None` if namespaces are unavailable.
     pub fn build(random: &mut Random, leased: bool) -> Result<Option<Self>> {
@@ -77,24 +77,24 @@ impl Field {
     }
 
     /// Creates the cluster and runs every package.
-    pub fn found(&self, asker: &Asker) -> Result<()> {
-        self.agent_up(NODES[0], asker)?;
+    pub fn create_cluster(&self, api: &ApiClient) -> Result<()> {
+        self.agent_up(NODES[0], api)?;
         self.ctl(NODES[0], &["cluster", "init", "--name", "nemesis"])?;
         for node in &NODES[1..] {
-            self.join(node, asker)?;
+            self.join(node, api)?;
         }
         for name in REGISTERS {
             let text =
                 format!("name = {name:?}\ndescription = \"0\"\nnodes = {NODES:?}\n{}", program(&["/bin/true"], 3));
-            self.define(asker, &text)?;
+            self.define(api, &text)?;
         }
         for (number, target) in self.targets.iter().enumerate() {
-            self.define(asker, &target.text(if number % 2 == 0 { 1000 } else { 3 })?)?;
-            self.must(asker, "POST", &format!("/v1/packages/{}/run", target.name), b"{}".to_vec())?;
+            self.define(api, &target.text(if number % 2 == 0 { 1000 } else { 3 })?)?;
+            self.must(api, "POST", &format!("/v1/packages/{}/run", target.name), b"{}".to_vec())?;
         }
         let mut down = Vec::new();
         let up = wait_until(SETUP_WITHIN, || {
-            let packages = NODES.iter().find_map(|node| asker.status(&self.socket(node)))?.packages;
+            let packages = NODES.iter().find_map(|node| api.status(&self.socket(node)))?.packages;
             let of = |target: &Target| packages.iter().find(|p| p.name.as_str() == target.name);
             let due = self.targets.iter().filter(|target| of(target).is_none_or(|p| p.state.word() != "running"));
             down = due.map(|target| of(target).map_or_else(|| target.name.clone(), headline)).collect();
@@ -103,15 +103,15 @@ impl Field {
         up.with_context(|| format!("not every package came up in a healthy cluster: {down:?}"))
     }
 
-    fn define(&self, asker: &Asker, text: &str) -> Result<()> {
+    fn define(&self, api: &ApiClient, text: &str) -> Result<()> {
         let definition: Package = parse("drawn.toml", text).map_err(|problems| anyhow!("{problems}"))?;
         let path = format!("/v1/packages/{}", definition.name);
-        self.must(asker, "PUT", &path, serde_json::to_vec(&DefineRequest { definition, replaces: None })?)
+        self.must(api, "PUT", &path, serde_json::to_vec(&DefineRequest { definition, replaces: None })?)
     }
 
-    fn must(&self, asker: &Asker, method: &str, path: &str, body: Vec<u8>) -> Result<()> {
-        match asker.ask(&self.socket(NODES[0]), method, path, Some(body)) {
-            Said::Answer { status: 200, .. } => Ok(()),
+    fn must(&self, api: &ApiClient, method: &str, path: &str, body: Vec<u8>) -> Result<()> {
+        match api.request(&self.socket(NODES[0]), method, path, Some(body)) {
+            Response::Answer { status: 200, .. } => Ok(()),
             other => bail!("{method} {path} in a healthy cluster: {other:?}"),
         }
     }
@@ -130,32 +130,32 @@ impl Field {
         self.lab.init_pid(node).is_ok()
     }
 
-    pub fn agent_up(&self, node: &str, asker: &Asker) -> Result<()> {
-        let answers = || matches!(asker.ask(&self.socket(node), "GET", "/v1/status", None), Said::Answer { .. });
+    pub fn agent_up(&self, node: &str, api: &ApiClient) -> Result<()> {
+        let answers = || matches!(api.request(&self.socket(node), "GET", "/v1/status", None), Response::Answer { .. });
         wait_until(SETUP_WITHIN, || answers().then_some(()))
             .with_context(|| format!("the agent of {node} is not there"))
     }
 
     /// Joins a node with a token from any member.
-    pub fn join(&self, node: &str, asker: &Asker) -> Result<()> {
-        self.agent_up(node, asker)?;
-        let token = self.token(asker, node)?;
+    pub fn join(&self, node: &str, api: &ApiClient) -> Result<()> {
+        self.agent_up(node, api)?;
+        let token = self.token(api, node)?;
         self.ctl(node, &["cluster", "join", &token]).map(|_| ())
     }
 
     /// A join token from the first other node that issues one.
-    pub fn token(&self, asker: &Asker, node: &str) -> Result<String> {
+    pub fn token(&self, api: &ApiClient, node: &str) -> Result<String> {
         let mut others = NODES.iter().filter(|other| **other != node && self.is_on(other));
         let issued = others.find_map(|member| {
-            let said = asker.ask(&self.socket(member), "POST", "/v1/cluster/token", Some(b"{}".to_vec()));
-            let Said::Answer { status: 200, body } = said else { return None };
+            let response = api.request(&self.socket(member), "POST", "/v1/cluster/token", Some(b"{}".to_vec()));
+            let Response::Answer { status: 200, body } = response else { return None };
             serde_json::from_slice::<IssuedToken>(&body).ok()
         });
         issued.map(|issued| issued.token).context("no other node gives a join token")
     }
 
     /// Moves a node's state aside, so that it can join as a new node. The node must be off.
-    pub fn forget(&self, node: &str) -> Result<()> {
+    pub fn discard_state(&self, node: &str) -> Result<()> {
         let state = self.state(node);
         let old = (1_u32..).map(|number| state.with_extension(format!("given-up-{number}"))).find(|to| !to.exists());
         fs::rename(&state, old.context("no name is left")?).with_context(|| format!("put the state of {node} aside"))
@@ -165,9 +165,9 @@ impl Field {
     pub fn ctl(&self, node: &str, words: &[&str]) -> Result<String> {
         let disk = self.lab.place(node).disk.display().to_string();
         let argv: Vec<&str> = [PKGCTL, "--root", &disk].into_iter().chain(words.iter().copied()).collect();
-        let output = self.lab.run_in(node, &argv, VERB_WITHIN)?;
-        let said = format!("{}{}", output.stdout, output.stderr);
-        if output.success() { Ok(said) } else { bail!("pkgctl {words:?} on {node}: {said}") }
+        let output = self.lab.run_in(node, &argv, COMMAND_TIMEOUT)?;
+        let response = format!("{}{}", output.stdout, output.stderr);
+        if output.success() { Ok(response) } else { bail!("pkgctl {words:?} on {node}: {response}") }
     }
 
     /// A node's pkgctl processes with one of these roles: agent, keeper, leash or init.
@@ -220,8 +220,8 @@ fn target(lab: &Lab, number: usize, random: &mut Random) -> Result<Target> {
     nodes.truncate(2 + random.index(NODES.len() - 1));
     let name = format!("pkg{number}");
     let address: Ipv4Addr = floating_address(u8::try_from(number)?);
-    let held = Held::drawn(number, &name, lab.scratch());
-    Ok(Target { beats: lab.beats_for(&name)?, name, nodes, at: SocketAddr::from((address, PORT)), held })
+    let resources = Resources::new(number, &name, lab.scratch());
+    Ok(Target { beats: lab.beats_for(&name)?, name, nodes, at: SocketAddr::from((address, PORT)), resources })
 }
 
 impl Target {
@@ -231,7 +231,7 @@ impl Target {
             self.name,
             self.nodes,
             self.at.ip(),
-            self.held.resources(self.at, &self.beats, restarts)?
+            self.resources.to_toml(self.at, &self.beats, restarts)?
         ))
     }
 }

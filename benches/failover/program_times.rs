@@ -10,8 +10,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use pkgctl::lab::{Moment, wait_until};
 
-use crate::figures::median;
 use crate::run::ms;
+use crate::statistics::median;
 
 const TRIES: u32 = 11;
 /// A program that is not up by then is broken.
@@ -19,19 +19,19 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 /// Medians, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Own {
+pub struct ProgramTimes {
     pub start: f64,
     pub stop: f64,
 }
 
-pub fn measure(binary: &Path) -> Result<Own> {
+pub fn measure(binary: &Path) -> Result<ProgramTimes> {
     let mut times = (Vec::new(), Vec::new());
     for _ in 0..TRIES {
         let (start, stop) = once(binary)?;
         times.0.push(start);
         times.1.push(stop);
     }
-    Ok(Own { start: median(&times.0), stop: median(&times.1) })
+    Ok(ProgramTimes { start: median(&times.0), stop: median(&times.1) })
 }
 
 fn once(binary: &Path) -> Result<(f64, f64)> {

@@ -29,7 +29,7 @@ fn an_owner_that_also_leads_is_replaced_when_it_loses_power() {
 }
 
 #[lab]
-fn a_leading_owner_whose_keeper_alone_is_frozen_gives_up_both() {
+fn a_leading_owner_with_a_frozen_keeper_loses_both_roles() {
     let Some((bench, owner)) = leading_owner() else { return };
     let watch = bench.watch();
     let at = Moment::now();
@@ -43,7 +43,7 @@ fn a_leading_owner_whose_keeper_alone_is_frozen_gives_up_both() {
 }
 
 #[lab]
-fn an_owner_whose_agent_stays_silent_gives_its_packages_up_in_the_end() {
+fn an_owner_with_a_frozen_agent_releases_its_packages_after_the_grace_period() {
     let Some((bench, owner)) = leading_owner() else { return };
     let watch = bench.watch();
     let at = Moment::now();
@@ -58,7 +58,7 @@ fn an_owner_whose_agent_stays_silent_gives_its_packages_up_in_the_end() {
 }
 
 #[lab]
-fn the_next_owner_is_replaced_as_well_when_it_hears_nothing_right_after_the_first_was_cut_off() {
+fn consecutive_partitions_cause_two_failovers() {
     let Some((bench, first)) = leading_owner() else { return };
     let watch = bench.watch();
     let cut = bench.lab.cut(&first, Direction::Both).unwrap();
@@ -83,7 +83,7 @@ fn a_node_that_leaves_hands_its_packages_over_before_it_goes_down() {
     let other = bench.owner();
     assert_ne!(other, owner, "it ran elsewhere when the command ended");
     bench.lab.power_off(&owner).unwrap();
-    bench.new_leader_than(&other, &owner);
+    bench.wait_for_new_leader(&other, &owner);
     bench.still_answering(&watch, 200);
     let words = bench.ledger_by(&other, at);
     assert!(words.contains(&"released".to_owned()) && !words.contains(&"taken_over".to_owned()), "{words:?}");

@@ -7,7 +7,7 @@ use pkgctl::api::types::Status;
 use pkgctl::net::http::{Endpoint, HttpError};
 
 #[derive(Debug)]
-pub enum Said {
+pub enum Response {
     /// A complete response.
     Answer { status: u16, body: Vec<u8> },
     /// The request was not sent.
@@ -17,29 +17,31 @@ pub enum Said {
 }
 
 /// A blocking client for use by one thread.
-pub struct Asker {
+pub struct ApiClient {
     runtime: tokio::runtime::Runtime,
     within: Duration,
 }
 
-impl Asker {
+impl ApiClient {
     pub fn new(within: Duration) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Self { runtime: runtime.expect("a runtime for requests"), within }
     }
 
-    pub fn ask(&self, socket: &Path, method: &str, path: &str, body: Option<Vec<u8>>) -> Said {
+    pub fn request(&self, socket: &Path, method: &str, path: &str, body: Option<Vec<u8>>) -> Response {
         let endpoint = Endpoint::Unix(socket.to_owned());
         match self.runtime.block_on(endpoint.request_within(self.within, method, path, body)) {
-            Ok(answer) => Said::Answer { status: answer.status, body: answer.body },
-            Err(HttpError::Unreachable { .. }) => Said::Unsent,
-            Err(HttpError::Lost { .. }) => Said::Lost,
+            Ok(answer) => Response::Answer { status: answer.status, body: answer.body },
+            Err(HttpError::Unreachable { .. }) => Response::Unsent,
+            Err(HttpError::Lost { .. }) => Response::Lost,
         }
     }
 
     /// A node's view of the cluster, unless it is stale.
     pub fn status(&self, socket: &Path) -> Option<Status> {
-        let Said::Answer { status: 200, body } = self.ask(socket, "GET", "/v1/status", None) else { return None };
+        let Response::Answer { status: 200, body } = self.request(socket, "GET", "/v1/status", None) else {
+            return None;
+        };
         serde_json::from_slice::<Status>(&body).ok().filter(|status| !status.stale && status.cluster.is_some())
     }
 }

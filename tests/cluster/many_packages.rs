@@ -52,7 +52,7 @@ fn outlives_a_lost_node(packages: usize, busy: impl FnOnce() -> Option<Busy>) {
     }
 }
 
-pub(super) fn what_runs_stays_while_a_lost_nodes_packages_are_started_on_busy_cores() {
+pub(super) fn mass_failover_on_busy_cores_does_not_interrupt_running_packages() {
     outlives_a_lost_node(240, || Some(Busy::cores()));
 }
 

@@ -25,7 +25,7 @@ impl Served {
         Self { child, printed }
     }
 
-    fn said(&self) -> String {
+    fn output(&self) -> String {
         std::fs::read_to_string(&self.printed).unwrap_or_default()
     }
 }
@@ -33,7 +33,7 @@ impl Served {
 impl Drop for Served {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("==== {}\n{}", self.printed.display(), self.said());
+            eprintln!("==== {}\n{}", self.printed.display(), self.output());
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -49,54 +49,54 @@ fn founded(nodes: &[&str]) -> Option<Bench> {
 }
 
 #[lab]
-fn no_second_cluster_is_made_beside_a_member_that_is_frozen_or_cut_off() {
+fn no_second_cluster_is_created_while_a_member_is_frozen_or_cut_off() {
     let Some(bench) = founded(&["n1", "n2"]) else { return };
     let other = bench.lab.address("n1").to_string();
     let frozen = bench.freeze_role("n1", "agent");
     let served = Served::start(&bench, "n2", &["--patient", "--init", "--unless-known-by", &other]);
-    bench.until("it says why it waits", || served.said().contains("no handshake within"));
-    assert!(served.said().contains("not creating a cluster because one may already exist"), "{}", served.said());
-    assert!(served.said().contains("cluster init --profile default"), "{}", served.said());
+    bench.until("it says why it waits", || served.output().contains("no handshake within"));
+    assert!(served.output().contains("not creating a cluster because one may already exist"), "{}", served.output());
+    assert!(served.output().contains("cluster init --profile default"), "{}", served.output());
     bench.lab.cut("n1", Direction::Both).unwrap();
     frozen.iter().for_each(|process| assert!(process.send(nix::sys::signal::Signal::SIGCONT).unwrap()));
-    bench.until("it cannot be reached either", || served.said().contains(&format!("cannot reach {other}")));
+    bench.until("it cannot be reached either", || served.output().contains(&format!("cannot reach {other}")));
     assert!(bench.ctl("n2", &["raft-status"]).contains("unconfigured"));
     bench.lab.heal("n1").unwrap();
-    bench.until("it joins", || served.said().contains("this node has joined"));
-    assert!(served.said().contains("is already in a cluster: joining it"), "{}", served.said());
+    bench.until("it joins", || served.output().contains("this node has joined"));
+    assert!(served.output().contains("is already in a cluster: joining it"), "{}", served.output());
     bench.whole();
 }
 
 #[lab]
-fn who_waits_for_a_silent_node_goes_on_once_a_cluster_is_made_by_hand() {
+fn manual_init_ends_the_wait_for_an_unresponsive_node() {
     let Some(bench) = founded(&["n1", "n2"]) else { return };
     let other = bench.lab.address("n1").to_string();
     bench.lab.cut("n1", Direction::Both).unwrap();
     let mut served = Served::start(&bench, "n2", &["--patient", "--init", "--unless-known-by", &other]);
-    bench.until("it says what to do", || served.said().contains("cluster init --profile default"));
+    bench.until("it says what to do", || served.output().contains("cluster init --profile default"));
     bench.ctl("n2", &["cluster", "init", "--profile", "default"]);
     // n1 is reachable again, but n2 has stopped querying it and keeps its own cluster.
     bench.lab.heal("n1").unwrap();
     bench.ctl("n2", &["kv", "set", "a", "1"]);
-    assert!(served.child.try_wait().unwrap().is_none(), "{}", served.said());
-    assert!(!served.said().contains("joining it"), "{}", served.said());
+    assert!(served.child.try_wait().unwrap().is_none(), "{}", served.output());
+    assert!(!served.output().contains("joining it"), "{}", served.output());
 }
 
 #[lab]
-fn several_nodes_that_come_at_the_same_moment_all_come_in() {
+fn concurrent_joins_all_succeed() {
     let nodes = ["n1", "n2", "n3", "n4"];
     let Some(bench) = founded(&nodes) else { return };
     let to = bench.lab.address("n1").to_string();
     let served: Vec<Served> = nodes[1..].iter().map(|node| Served::start(&bench, node, &["--join", &to])).collect();
     for served in &served {
-        bench.until("it joins", || served.said().contains("this node has joined"));
+        bench.until("it joins", || served.output().contains("this node has joined"));
     }
     bench.whole();
     assert!(bench.ctl("n4", &["status"]).contains("4 voters"));
 }
 
 #[lab]
-fn a_node_whose_port_is_taken_makes_nothing() {
+fn init_creates_nothing_if_the_port_is_in_use() {
     let Some(bench) = Bench::bare(&["n1", "n2"]) else { return };
     // n1's agent is not listening yet, so another process can take its port.
     let address = bench.lab.address("n1").to_string();

@@ -47,7 +47,7 @@ fn every_outcome_has_its_exit_code_on_every_node() {
 }
 
 #[lab]
-fn lists_and_transactions_are_read_as_they_are_written() {
+fn lists_show_the_results_of_transactions() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let file = bench.lab.scratch().join("txn.json");
     std::fs::write(
@@ -76,7 +76,7 @@ fn lists_and_transactions_are_read_as_they_are_written() {
 }
 
 #[lab]
-fn a_backup_brings_back_what_was_and_shows_what_it_takes_away() {
+fn loading_a_backup_restores_keys_and_previews_deletions() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     let file = |name: &str| bench.lab.scratch().join(name).display().to_string();
@@ -163,7 +163,7 @@ impl Watching {
     }
 
     /// The lines printed so far, without their revisions.
-    fn said(&self) -> Vec<String> {
+    fn output(&self) -> Vec<String> {
         let lines = self.lines.lock().unwrap();
         lines.iter().map(|line| line.split_once(' ').map_or(line.clone(), |(_, rest)| rest.to_owned())).collect()
     }
@@ -177,7 +177,7 @@ impl Drop for Watching {
 }
 
 #[lab]
-fn a_watch_goes_on_across_an_agent_that_is_killed_and_misses_nothing() {
+fn a_watch_misses_nothing_across_an_agent_crash() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     bench.ctl("n1", &["kv", "set", "app/a", "1"]);
     let set: Value = serde_json::from_str(bench.ctl("n1", &["kv", "set", "app/a", "2", "--json"]).trim()).unwrap();
@@ -185,11 +185,11 @@ fn a_watch_goes_on_across_an_agent_that_is_killed_and_misses_nothing() {
     let watching = Watching::begin(&bench, "n2", &["app/", "--after", &before]);
     bench.ctl("n3", &["kv", "set", "other", "x"]);
     bench.ctl("n3", &["kv", "unset", "app/a"]);
-    bench.until("both changes", || watching.said() == ["put app/a 2", "delete app/a"]);
+    bench.until("both changes", || watching.output() == ["put app/a 2", "delete app/a"]);
     bench.signal_role("n2", "agent", Signal::SIGKILL);
     bench.ctl("n1", &["kv", "set", "app/b", "two\nlines"]);
     bench.until("the change made meanwhile", || {
-        watching.said().last().is_some_and(|line| line.starts_with("put app/b"))
+        watching.output().last().is_some_and(|line| line.starts_with("put app/b"))
     });
-    assert_eq!(watching.said().len(), 3, "{:?}", watching.said());
+    assert_eq!(watching.output().len(), 3, "{:?}", watching.output());
 }

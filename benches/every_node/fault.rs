@@ -8,27 +8,27 @@ use pkgctl::lab::{Direction, Moment, wait_until};
 use crate::proxy::{Backends, CONFIGURATION};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum Fault {
     Moved,
     Killed,
     Hung,
-    Ill,
-    IllOnBoth,
+    Unhealthy,
+    UnhealthyOnBoth,
     CutOff,
 }
 
-impl Trouble {
-    pub const ALL: [Trouble; 6] =
-        [Trouble::Moved, Trouble::Killed, Trouble::Hung, Trouble::Ill, Trouble::IllOnBoth, Trouble::CutOff];
+impl Fault {
+    pub const ALL: [Fault; 6] =
+        [Fault::Moved, Fault::Killed, Fault::Hung, Fault::Unhealthy, Fault::UnhealthyOnBoth, Fault::CutOff];
 
     pub fn sentence(self) -> &'static str {
         match self {
-            Trouble::Moved => "the address is moved",
-            Trouble::Killed => "HAProxy is killed",
-            Trouble::Hung => "HAProxy hangs",
-            Trouble::Ill => "it has no backend any more",
-            Trouble::IllOnBoth => "none on both nodes, then on the other again",
-            Trouble::CutOff => "its node is cut off",
+            Fault::Moved => "the address is moved",
+            Fault::Killed => "HAProxy is killed",
+            Fault::Hung => "HAProxy hangs",
+            Fault::Unhealthy => "it has no backend any more",
+            Fault::UnhealthyOnBoth => "none on both nodes, then on the other again",
+            Fault::CutOff => "its node is cut off",
         }
     }
 }
@@ -37,34 +37,35 @@ impl Trouble {
 pub fn inject(
     cluster: &DemoCluster,
     backends: &mut Backends,
-    trouble: Trouble,
+    fault: Fault,
     owner: &str,
     other: &str,
 ) -> Result<Moment> {
     let mut at = Moment::now();
-    match trouble {
-        Trouble::Moved => drop(cluster.verb(owner, &["move", PACKAGE, "--to", other])?),
-        Trouble::Killed => signal(cluster, owner, Signal::SIGKILL)?,
-        Trouble::Hung => signal(cluster, owner, Signal::SIGSTOP)?,
-        Trouble::Ill => backends.take(owner),
-        Trouble::IllOnBoth => {
+    match fault {
+        Fault::Moved => drop(cluster.verb(owner, &["move", PACKAGE, "--to", other])?),
+        Fault::Killed => signal(cluster, owner, Signal::SIGKILL)?,
+        Fault::Hung => signal(cluster, owner, Signal::SIGSTOP)?,
+        Fault::Unhealthy => backends.take(owner),
+        Fault::UnhealthyOnBoth => {
             // The standby fails first, so that the address does not move.
             for node in [other, owner] {
                 backends.take(node);
-                let is_ill = || cluster.view().ok().filter(|view| !cluster.well_nodes(view).contains(&node.to_owned()));
-                wait_until(WHOLE_WITHIN, is_ill).context("nobody notices that it is ill")?;
+                let is_unhealthy =
+                    || cluster.view().ok().filter(|view| !cluster.well_nodes(view).contains(&node.to_owned()));
+                wait_until(WHOLE_WITHIN, is_unhealthy).context("nobody notices that it is ill")?;
             }
             at = Moment::now();
             backends.put(other)?;
         }
-        Trouble::CutOff => at = cluster.lab.cut(owner, Direction::Both)?,
+        Fault::CutOff => at = cluster.lab.cut(owner, Direction::Both)?,
     }
     Ok(at)
 }
 
 /// Restores the link and the backend. The node restarts a hung or killed HAProxy automatically.
-pub fn undo(cluster: &DemoCluster, backends: &mut Backends, trouble: Trouble, owner: &str) -> Result<()> {
-    if trouble == Trouble::CutOff {
+pub fn undo(cluster: &DemoCluster, backends: &mut Backends, fault: Fault, owner: &str) -> Result<()> {
+    if fault == Fault::CutOff {
         cluster.lab.heal(owner)?;
     }
     backends.put(owner)

@@ -55,7 +55,7 @@ fn a_package_that_stops_leaves_the_addresses_of_others_in_its_subnet() {
 }
 
 #[lab]
-fn a_subnet_of_packages_alone_is_reached_until_the_last_of_them_has_gone() {
+fn the_subnet_route_remains_until_the_last_floating_address_is_removed() {
     let Some(bench) = with_an_interface(true) else { return };
     let route = || shell(&bench, "ip -4 route show 10.99.0.0/24").expect("a list");
     runs(&bench, "first", "10.99.0.100/24");

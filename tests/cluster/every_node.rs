@@ -22,7 +22,7 @@ fn definition(check: &str) -> String {
 const BY_HTTP: &str = r#"{ http = "http://127.0.0.1:8080/", every = "100ms", timeout = "200ms", failures = 2 }"#;
 
 /// Three nodes, the service on two of them.
-fn with(check: &str) -> Option<Bench> {
+fn cluster_with_check(check: &str) -> Option<Bench> {
     let bench = Bench::founded(&["n1", "n2", "n3"])?;
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     bench.run_definition(&definition(check));
@@ -39,7 +39,7 @@ fn pid(bench: &Bench, node: &str) -> Option<i32> {
     proxy(bench, node).map(|process| process.pid)
 }
 
-fn is_well_on(bench: &Bench, node: &str) -> bool {
+fn is_healthy_on(bench: &Bench, node: &str) -> bool {
     let package = bench.package();
     let nodes = package["view"]["nodes"].as_array().cloned().unwrap_or_default();
     let of = nodes.iter().find(|of| of["name"] == node);
@@ -51,17 +51,17 @@ fn runs_on(bench: &Bench, node: &str) -> bool {
 }
 
 /// The initial owner is the node that became healthy first, so the package may have to be moved.
-fn well_on_both_and_owned_by_n1(bench: &Bench) {
-    bench.until("it is well on both", || is_well_on(bench, "n1") && is_well_on(bench, "n2"));
+fn wait_until_healthy_and_move_to_n1(bench: &Bench) {
+    bench.until("it is well on both", || is_healthy_on(bench, "n1") && is_healthy_on(bench, "n2"));
     if !runs_on(bench, "n1") {
         bench.ctl("n3", &["move", "testpkg1", "--to", "n1"]);
     }
 }
 
 #[lab]
-fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
-    let Some(bench) = with(BY_HTTP) else { return };
-    well_on_both_and_owned_by_n1(&bench);
+fn the_address_of_an_every_node_service_follows_a_healthy_node() {
+    let Some(bench) = cluster_with_check(BY_HTTP) else { return };
+    wait_until_healthy_and_move_to_n1(&bench);
     assert_eq!(pid(&bench, "n3"), None, "it is not in the list");
     let shown = bench.ctl("n3", &["status", "testpkg1"]);
     assert!(shown.contains("proxy on n1") && shown.contains("proxy on n2"), "{shown}");
@@ -76,7 +76,7 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
     // The service is killed on the owner.
     assert!(proxy(&bench, "n2").unwrap().send(Signal::SIGKILL).unwrap());
     bench.answered_by(&watch, Moment::now(), "n1");
-    bench.until("it is back there", || is_well_on(&bench, "n2"));
+    bench.until("it is back there", || is_healthy_on(&bench, "n2"));
     assert!(runs_on(&bench, "n1"), "it moves when there is a reason");
     let history: Value = serde_json::from_str(&bench.ctl("n3", &["history", "testpkg1", "--json"])).unwrap();
     let last = history.as_array().and_then(|all| all.last()).unwrap();
@@ -85,16 +85,16 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
     // The service hangs.
     assert!(proxy(&bench, "n1").unwrap().send(Signal::SIGSTOP).unwrap());
     bench.answered_by(&watch, Moment::now(), "n2");
-    bench.until("it was started again there", || is_well_on(&bench, "n1"));
+    bench.until("it was started again there", || is_healthy_on(&bench, "n1"));
 
     // The node loses its network, and with it the address; the service does not notice.
     let before = pid(&bench, "n2");
     let cut = bench.lab.cut("n2", Direction::Both).unwrap();
     bench.answered_by(&watch, cut, "n1");
     bench.lab.heal("n2").unwrap();
-    bench.until("it is known to be well again", || is_well_on(&bench, "n2"));
+    bench.until("it is known to be well again", || is_healthy_on(&bench, "n2"));
     assert_eq!(pid(&bench, "n2"), before);
-    assert_eq!(bench.answered_in_turn(watch), ["n1", "n2", "n1", "n2", "n1"]);
+    assert_eq!(bench.answering_nodes(watch), ["n1", "n2", "n1", "n2", "n1"]);
 
     // A halt stops the service on every node.
     bench.ctl("n1", &["halt", "testpkg1"]);
@@ -102,7 +102,7 @@ fn a_service_runs_on_every_node_and_its_address_goes_where_it_is_well() {
 }
 
 #[lab]
-fn a_service_that_is_ill_everywhere_keeps_its_address_says_so_and_outlives_its_agent() {
+fn a_service_unhealthy_everywhere_keeps_its_address_and_survives_an_agent_restart() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     let flag = |node: &str| -> PathBuf { bench.lab.scratch().join(format!("ill-on-{node}")) };
@@ -110,10 +110,10 @@ fn a_service_that_is_ill_everywhere_keeps_its_address_says_so_and_outlives_its_a
     bench.run_definition(&definition(&format!(
         "{{ command = [\"/bin/sh\", \"-c\", '{line}'], every = \"100ms\", failures = 2 }}"
     )));
-    well_on_both_and_owned_by_n1(&bench);
+    wait_until_healthy_and_move_to_n1(&bench);
 
     std::fs::write(flag("n2"), "").unwrap();
-    bench.until("it is ill on n2", || !is_well_on(&bench, "n2"));
+    bench.until("it is ill on n2", || !is_healthy_on(&bench, "n2"));
     let (code, said) = bench.try_ctl("n3", &["move", "testpkg1", "--to", "n2"]);
     assert!(code != 0 && said.contains("n2 cannot serve clients"), "{code}: {said}");
     let token = bench.token();
@@ -126,11 +126,11 @@ fn a_service_that_is_ill_everywhere_keeps_its_address_says_so_and_outlives_its_a
     std::fs::remove_file(flag("n2")).unwrap();
     bench.until("it went where the service is well", || runs_on(&bench, "n2"));
     std::fs::remove_file(flag("n1")).unwrap();
-    bench.until("it is well on both again", || is_well_on(&bench, "n1") && is_well_on(&bench, "n2"));
+    bench.until("it is well on both again", || is_healthy_on(&bench, "n1") && is_healthy_on(&bench, "n2"));
 
     // A restarted agent adopts the running service.
     let before = pid(&bench, "n1");
     bench.kill_role("n1", "agent");
-    bench.until("the agent is back", || bench.try_ctl("n1", &["status"]).0 == 0 && is_well_on(&bench, "n1"));
+    bench.until("the agent is back", || bench.try_ctl("n1", &["status"]).0 == 0 && is_healthy_on(&bench, "n1"));
     assert_eq!(pid(&bench, "n1"), before);
 }

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use super::bench::{Bench, definition};
 
-const NOT_USABLE: i32 = 2;
-const LACKING: i32 = 1;
+const EXIT_INVALID: i32 = 2;
+const EXIT_UNMET: i32 = 1;
 
 /// An address without a prefix length, a Pacemaker key name, and a misspelled parameter that only the OCF agent can
 /// detect.
-const SLIPS: &str = r#"name = "slips"
+const INVALID_FILE: &str = r#"name = "slips"
 nodes = ["n1"]
 
 [[resource]]
@@ -24,16 +24,16 @@ parameters = { binfile = "/bin/sleep", binfil = 1 }
 "#;
 
 #[lab]
-fn a_file_is_told_its_own_slips_and_what_its_nodes_find_in_one_go() {
+fn file_errors_and_node_findings_are_reported_together() {
     if !Path::new("/usr/lib/ocf/resource.d/heartbeat/anything").exists() {
         return test_support::skip!("there are no OCF agents here; install resource-agents");
     }
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let file = bench.lab.scratch().join("slips.toml");
-    std::fs::write(&file, SLIPS).unwrap();
+    std::fs::write(&file, INVALID_FILE).unwrap();
     for verb in ["init", "check"] {
         let (code, said) = bench.try_ctl("n1", &[verb, "slips", "-f", file.to_str().unwrap()]);
-        assert_eq!(code, NOT_USABLE, "{said}");
+        assert_eq!(code, EXIT_INVALID, "{said}");
         for told in ["has no prefix length", "did you mean 'device'?", "no parameter 'binfil'"] {
             assert!(said.contains(told), "{verb} says '{told}': {said}");
         }
@@ -41,7 +41,7 @@ fn a_file_is_told_its_own_slips_and_what_its_nodes_find_in_one_go() {
 }
 
 #[lab]
-fn an_address_that_another_package_or_a_node_has_is_found_by_a_check_as_init_refuses_it() {
+fn check_and_init_reject_an_address_of_another_package_or_node() {
     let Some(bench) = Bench::founded(&["n1"]) else { return };
     let text = definition(&bench.lab, &["n1"]);
     bench.run_definition(&text);
@@ -57,7 +57,7 @@ fn an_address_that_another_package_or_a_node_has_is_found_by_a_check_as_init_ref
         let file = bench.lab.scratch().join(format!("{name}.toml"));
         std::fs::write(&file, text).unwrap();
         let file = file.to_str().unwrap();
-        for (verb, expected) in [("check", LACKING), ("init", NOT_USABLE)] {
+        for (verb, expected) in [("check", EXIT_UNMET), ("init", EXIT_INVALID)] {
             let (code, said) = bench.try_ctl("n1", &[verb, name, "-f", file]);
             assert_eq!((code, said.contains(told)), (expected, true), "{verb}: {said}");
         }
