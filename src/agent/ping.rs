@@ -39,7 +39,7 @@ impl Pings {
 
     /// The last report stands until a streak contradicts it, also across a restart of the agent.
     pub(super) fn unreachable(&self, reported: Option<&DeadInterfaces>) -> Vec<IpAddr> {
-        let was_silent = |address: IpAddr| reported.is_some_and(|dead| dead.is_silent(address));
+        let was_silent = |address: IpAddr| reported.is_some_and(|dead| dead.is_ping_unanswered(address));
         let silent =
             self.streaks.iter().filter(|(it, streak)| **streak <= -STREAK || (**streak < STREAK && was_silent(**it)));
         silent.map(|(address, _)| *address).take(REPORTED_MAX).collect()
@@ -81,8 +81,8 @@ mod tests {
         let (mut pings, mut reported) = (Pings::default(), DeadInterfaces::default());
         let verdicts = "..!...!!.!!!".chars().map(|result| {
             pings.record(&[(gateway, result == '!')]);
-            reported = DeadInterfaces::default().with_silent(pings.unreachable(Some(&reported)));
-            if reported.is_silent(gateway) { 'x' } else { '-' }
+            reported = DeadInterfaces::default().with_unanswered_pings(pings.unreachable(Some(&reported)));
+            if reported.is_ping_unanswered(gateway) { 'x' } else { '-' }
         });
         assert_eq!(verdicts.collect::<String>(), "-----xxxxxx-");
     }

@@ -82,7 +82,8 @@ pub(super) fn watchdog(state: &State, me: NodeId, lease: &LeaseView) -> Option<C
 
 /// Reports failed interfaces and address conflicts if they differ from the log. Requires level 2.
 pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &Pings) -> Option<Command> {
-    let dead = DeadInterfaces::new(&lease.dead_interfaces).with_silent(pings.unreachable(state.interfaces.get(&me)));
+    let dead =
+        DeadInterfaces::new(&lease.dead_interfaces).with_unanswered_pings(pings.unreachable(state.interfaces.get(&me)));
     let contested = ContestedAddresses::new(&lease.contested);
     let as_stated = state.interfaces.get(&me).map_or(dead.is_empty(), |stated| *stated == dead)
         && state.contested.get(&me).map_or(contested.is_empty(), |stated| *stated == contested);

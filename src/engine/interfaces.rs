@@ -30,14 +30,14 @@ impl DeadInterfaces {
     }
 
     /// Adds addresses that do not answer a ping.
-    pub(crate) fn with_silent(mut self, addresses: Vec<IpAddr>) -> Self {
+    pub(crate) fn with_unanswered_pings(mut self, addresses: Vec<IpAddr>) -> Self {
         let room = KEPT_MAX.saturating_sub(self.0.len());
         self.0.extend(addresses.iter().take(room).map(|address| (address.to_string(), PING_UNANSWERED.to_owned())));
         self
     }
 
     /// Whether an address does not answer a ping.
-    pub(crate) fn is_silent(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_ping_unanswered(&self, address: IpAddr) -> bool {
         self.why(&address.to_string()) == Some(PING_UNANSWERED)
     }
 

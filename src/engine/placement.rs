@@ -338,8 +338,9 @@ pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<St
 pub(crate) fn no_ping(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     state.interfaces.get(&node)?;
     let (_, targets) = entry.definition.ping()?;
-    let is_cut_off =
-        |node: NodeId| state.interfaces.get(&node).is_some_and(|dead| targets.iter().all(|it| dead.is_silent(*it)));
+    let is_cut_off = |node: NodeId| {
+        state.interfaces.get(&node).is_some_and(|dead| targets.iter().all(|it| dead.is_ping_unanswered(*it)))
+    };
     let mut listed = entry.definition.nodes.iter().filter_map(|name| state.node_named(name));
     let is_worse = is_cut_off(node) && listed.any(|other| state.session_of(other).is_some() && !is_cut_off(other));
     let targets: Vec<String> = targets.iter().map(ToString::to_string).collect();

@@ -28,7 +28,7 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 pub const SPLIT_BRAIN: &str = "two nodes acted at once";
 
 /// A panic's message, if its payload is a string.
-pub fn words_of(panic: &(dyn Any + Send)) -> Option<&str> {
+pub fn panic_message(panic: &(dyn Any + Send)) -> Option<&str> {
     panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied())
 }
 
@@ -308,7 +308,7 @@ impl Bench {
     }
 
     /// Waits until every node is responsive and has a session, and a leader is known.
-    pub fn whole(&self) {
+    pub fn wait_for_all_nodes(&self) {
         self.until("every node is back", || {
             let status = self.cluster();
             let nodes = status["cluster"]["nodes"].as_array().cloned().unwrap_or_default();

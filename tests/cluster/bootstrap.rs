@@ -64,7 +64,7 @@ fn no_second_cluster_is_created_while_a_member_is_frozen_or_cut_off() {
     bench.lab.heal("n1").unwrap();
     bench.until("it joins", || served.output().contains("this node has joined"));
     assert!(served.output().contains("is already in a cluster: joining it"), "{}", served.output());
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 #[lab]
@@ -91,7 +91,7 @@ fn concurrent_joins_all_succeed() {
     for served in &served {
         bench.until("it joins", || served.output().contains("this node has joined"));
     }
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert!(bench.ctl("n4", &["status"]).contains("4 voters"));
 }
 

@@ -143,7 +143,7 @@ fn an_unenforced_package_waits_for_a_real_fence_agent_a_confirmation_or_its_old_
     fenced.waits_for("n1");
     bench.lab.power_on("n1").unwrap();
     fenced.owned_by("n1");
-    bench.whole();
+    bench.wait_for_all_nodes();
 
     // An operator confirms.
     bench.lab.power_off("n1").unwrap();

@@ -101,7 +101,7 @@ fn status_reports_a_busy_mount_that_blocks_a_restarted_keeper() {
     });
     assert_eq!(mounted.run("n1", &format!("kill {squatter}")).code, Some(0));
     bench.until("a keeper", || warned().is_none());
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 #[lab]

@@ -121,7 +121,7 @@ fn an_owner_with_tcp_blocked_releases_its_packages_and_recovers() {
         bench.no_double_activity(watch);
         let line = "PATH=$PATH:/usr/sbin:/sbin; nft delete table inet fw";
         assert!(bench.lab.run_in(&owner, &["/bin/sh", "-c", line], Duration::from_secs(60)).unwrap().success());
-        bench.whole();
+        bench.wait_for_all_nodes();
     }
     assert_eq!(bench.owner(), "n1", "who was cut off first has taken over from the other");
 }

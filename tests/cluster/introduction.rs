@@ -55,7 +55,7 @@ fn nodes_join_by_shared_secret_from_either_side() {
     assert!(bench.ctl("n1", &["raft-add", "n2", &address("n2")]).contains("a member already"));
     let said = bench.ctl("n3", &["cluster", "join", &address("n2")]);
     assert!(said.contains("this node has joined") && !said.contains("cannot tolerate a failure"), "{said}");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert!(bench.ctl("n2", &["status"]).contains("3 voters"));
     let said = bench.ctl("n1", &["cluster", "remove", "n3"]);
     assert!(

@@ -49,7 +49,7 @@ fn the_same_process_serves_throughout_a_switch_outage() {
     for node in ["n2", "n3"] {
         bench.lab.heal(node).unwrap();
     }
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.ctl("n1", &["maintenance", "off", "--all", "--timeout", "2m"]);
     assert!(bench.cluster()["failover_off"].is_null());
     assert_eq!((bench.token(), bench.program_pid()), before);
@@ -78,7 +78,7 @@ fn a_partitioned_owner_keeps_its_package_until_it_acknowledges_the_end() {
     let healed = bench.lab.heal("n1").unwrap();
     bench.ctl("n2", &["maintenance", "off", "--all", "--timeout", "2m"]);
     bench.answered_by(&watch, healed, "n1");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!((bench.token(), bench.program_pid()), before);
 
     // The owner depends on the voters again, so the next partition causes a failover.

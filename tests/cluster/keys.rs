@@ -139,7 +139,7 @@ fn removing_a_node_rotates_the_key_and_the_old_key_is_rejected() {
         .iter()
         .map(|node| (node["name"].as_str().unwrap().to_owned(), node["id"].as_u64().unwrap()))
         .collect();
-    bench.whole();
+    bench.wait_for_all_nodes();
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
 
     // Every node accepts the key on n4's disk.
@@ -189,7 +189,7 @@ fn key_rotation_waits_for_every_keeper_and_expires_no_lease() {
     let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n3", "n1"]);
-    bench.whole();
+    bench.wait_for_all_nodes();
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
     // The owner's agent is unresponsive for less than `agent_grace`.
     let frozen = bench.freeze_role("n3", "agent");

@@ -122,7 +122,7 @@ fn loading_a_backup_restores_keys_and_previews_deletions() {
 fn a_change_whose_agent_is_killed_before_it_answers_is_made_once() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
-    bench.whole();
+    bench.wait_for_all_nodes();
     let alice = operator(&bench, "alice");
     bench.ctl("n2", &["kv", "set", "n", "0"]);
     // Kill the first endpoint's agent during each request. Whether or not it had accepted the request, the increment is

@@ -55,7 +55,7 @@ fn an_election_without_quorum_fails_with_a_reason() {
     assert!(shown.contains("cannot reach a leader: the replication progress"), "{shown}");
     bench.lab.power_on("n1").unwrap();
     bench.lab.power_on("n2").unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 #[lab]

@@ -166,7 +166,7 @@ fn forwarded_writes_can_be_retried_safely_when_the_leader_dies() {
         }
         bench.lab.power_on(&leader).unwrap();
         bench.agent_up(&leader);
-        bench.whole();
+        bench.wait_for_all_nodes();
     }
     panic!("five leaders died, and no request was refused");
 }

@@ -71,7 +71,7 @@ fn where_all_nodes_lose_the_first_network_nothing_stops() {
         assert!(!bench.lab.console(node).contains("out of service"), "{node} gave up what nobody could take");
     }
     NODES.iter().for_each(|node| heal(&bench, node));
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
 }
 
@@ -95,7 +95,7 @@ fn an_owner_that_alone_loses_the_first_network_hands_over_whether_it_leads_or_fo
         let told = Duration::from_millis(last(&bench, "n3", "failover")["away"].as_u64().unwrap());
         assert!(told * 4 >= away * 3, "history counts {told:?}, and there was no answer for {away:?}");
         heal(&bench, &owner);
-        bench.whole();
+        bench.wait_for_all_nodes();
     }
     bench.no_double_activity(watch);
 }

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use pkgctl::lab::Stalls;
 
-use super::bench::{ALONE, SPLIT_BRAIN, words_of};
+use super::bench::{ALONE, SPLIT_BRAIN, panic_message};
 
 /// The panic message for the loss of acknowledged data.
 pub const LOST: &str = "something acknowledged is lost";
@@ -42,7 +42,7 @@ fn run(lab: impl Fn()) {
 }
 
 fn is_retryable(failed: &(dyn Any + Send)) -> bool {
-    words_of(failed).is_some_and(|said| !said.contains(SPLIT_BRAIN) && !said.contains(LOST))
+    panic_message(failed).is_some_and(|said| !said.contains(SPLIT_BRAIN) && !said.contains(LOST))
 }
 
 #[test]

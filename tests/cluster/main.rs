@@ -132,7 +132,7 @@ fn a_node_that_loses_power_is_replaced_and_comes_back_without_harm() {
     let next = bench.answered_elsewhere(&watch, at, &owner);
     assert_ne!(next, owner);
     bench.lab.power_on(&owner).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), next, "it does not come back by itself");
     assert!(bench.token() > token, "tokens only rise");
     bench.no_double_activity(watch);
@@ -144,7 +144,7 @@ fn killing_the_owners_agent_interrupts_nothing() {
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();
     bench.kill_role(&owner, "agent");
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.still_answering(&watch, 100);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
     bench.assert_no_failed_probes(watch);
@@ -158,7 +158,7 @@ fn restarting_the_leading_owners_agent_transfers_leadership_and_interrupts_nothi
     let watch = bench.watch();
     // As `systemctl restart pkgctl-agent` does.
     bench.signal_role(&owner, "agent", Signal::SIGTERM);
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.still_answering(&watch, 300);
     assert_ne!(bench.leader(), owner);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
@@ -204,7 +204,7 @@ fn cut(direction: Direction) {
     let at = bench.lab.cut(&owner, direction).unwrap();
     let next = bench.answered_elsewhere(&watch, at, &owner);
     let healed = bench.lab.heal(&owner).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.answered_by(&watch, healed, &next);
     assert_eq!(bench.owner(), next);
     bench.no_double_activity(watch);
@@ -235,7 +235,7 @@ fn a_frozen_owner_is_stopped_by_the_kernel_and_is_harmless_when_it_thaws() {
     let left = bench.lab.processes(&owner).unwrap();
     assert!(left.iter().all(|p| p.role() != Some("demo-program")), "its program is dead: {left:?}");
     bench.lab.thaw(&frozen).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), next);
     bench.no_double_activity(watch);
 }
@@ -249,7 +249,7 @@ fn a_keeper_that_is_killed_takes_its_programs_with_it_and_the_package_comes_back
     bench.wait_for_new_ownership(token);
     let answer: Answer = bench.answered(&watch, Moment::now());
     assert!(answer.token > token);
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.no_double_activity(watch);
 }
 
@@ -264,7 +264,7 @@ fn after_the_power_loss_of_all_nodes_everything_acknowledged_is_there() {
     for node in ["n3", "n1", "n2"] {
         bench.lab.power_on(node).unwrap();
     }
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.wait_for_new_ownership(token);
     assert_eq!(bench.package()["view"]["revision"], revision, "{LOST}");
     bench.no_double_activity(watch);

@@ -19,7 +19,7 @@ fn growing_from_one_node_to_three_interrupts_nothing() {
     bench.join("n2");
     assert!(bench.ctl("n2", &["status"]).contains("two voters: the cluster cannot tolerate a failure"));
     bench.join("n3");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
@@ -133,7 +133,7 @@ fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
         }
         assert!(!state.join("removed.json").exists());
     }
-    bench.whole();
+    bench.wait_for_all_nodes();
     for node in ["n3", "n4"] {
         bench.signal_role(node, "agent", Signal::SIGTERM);
         bench.until("it is a member after a restart", || bench.try_ctl(node, &["status"]).1.contains("4 voters"));
@@ -156,7 +156,7 @@ fn a_leader_that_joined_late_admits_a_new_node() {
         leader == "n3"
     });
     bench.join("n4");
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 #[lab]

@@ -25,7 +25,7 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     let until_status = |text: &str| bench.until(text, || ctl("status").1.contains(text));
     start(&bench, "testpkg1", &format!("[[resource]]\nkind = 'script'\nscript = {control:?}\n"));
     until_status("has no process");
-    bench.whole();
+    bench.wait_for_all_nodes();
 
     fs::write(&broken, "").unwrap();
     bench.lab.cut("n1", Direction::Both).unwrap();
@@ -35,7 +35,7 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     until_status("n1 may still run the service: the stop failed");
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
-    bench.whole();
+    bench.wait_for_all_nodes();
     expect(ctl("doctor"), 1, "problem: 'testpkg1': n1 may still run");
     expect(ctl("move testpkg1 --to n1 --force"), 4, "may still run");
     fs::remove_file(&broken).unwrap();

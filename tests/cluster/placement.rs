@@ -194,7 +194,7 @@ fn maintenance_survives_restarts_and_expires_automatically() {
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
     bench.ctl("n1", &["raft", "step-down"]);
-    bench.whole();
+    bench.wait_for_all_nodes();
     let status = bench.ctl("n3", &["status"]);
     assert!(status.contains("'web' is in maintenance, set by") && owner(&bench, "web") == "n1", "{status}");
     std::fs::write(&flag, "").unwrap();

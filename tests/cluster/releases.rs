@@ -186,7 +186,7 @@ fn cluster_of(program: &Path, spec: LabSpec) -> Option<Bench> {
 fn until_upgraded(bench: &Bench, node: &str, role: &str) {
     let version = || json_of(&bench.try_ctl(node, &["status", "--json"]).1)["local"][format!("{role}_version")].clone();
     bench.until(&format!("the new {role} answers on {node}"), || version() == env!("CARGO_PKG_VERSION"));
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 fn upgrade_agent(bench: &Bench, node: &str) {

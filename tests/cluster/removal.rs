@@ -113,7 +113,7 @@ pub(super) fn a_leading_owner_is_removed_and_replaced_under_load_and_rejoins_wit
     bench.lab.power_on("n3").unwrap();
     bench.join("n3");
     assert!(member(&bench, "n1", "n3")["id"].as_u64().unwrap() > old, "under a new id");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));
     bench.assert_no_failed_probes(watch);
 }
@@ -232,7 +232,7 @@ fn with_two_nodes_and_a_witness_either_of_the_two_may_lose_power() {
         let next = bench.answered_elsewhere(&watch, at, &owner);
         assert!(next != owner && next != "n3", "{next} took it");
         bench.lab.power_on(&owner).unwrap();
-        bench.whole();
+        bench.wait_for_all_nodes();
         bench.no_double_activity(watch);
     }
 }
@@ -261,7 +261,7 @@ fn a_node_changes_its_address_by_rejoining_without_interrupting_packages() {
     std::fs::write(bench.lab.place("n3").disk.join("address"), other.to_string()).unwrap();
     bench.lab.power_on("n3").unwrap();
     bench.join("n3");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(member(&bench, "n1", "n3")["address"], format!("{other}:7420"));
     assert!(bench.ctl("n1", &["status"]).contains("survives 1 failure"));
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));

@@ -97,7 +97,7 @@ fn replayed(restart: bool, pause: Duration, least: u64) {
     let next = bench.answered_elsewhere(&watch, at, &owner);
     eprintln!("taken over after {:?}, with everything sent again", Moment::now().since(at));
     bench.lab.power_on(&owner).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), next, "its next life is there, too");
     recorders.finish(least);
     bench.no_double_activity(watch);

@@ -57,7 +57,7 @@ fn a_move_that_the_provider_does_not_follow_is_refused_or_rolled_back() {
 fn a_dead_owner_whose_lease_cannot_expire_is_not_shown_as_running() {
     let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
     start(&bench, "testpkg1", &program("web", &["/bin/sleep", "1001"]));
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.ctl("n2", &["maintenance", "on", "--all", "--keep-running"]);
     bench.lab.power_off("n1").unwrap();
     bench.until("the package is awaiting", || bench.package()["view"]["state"] == "awaiting");

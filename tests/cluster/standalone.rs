@@ -130,7 +130,7 @@ fn a_standalone_node_runs_packages_after_confirmation_and_exports_its_data_to_re
     bench.ctl("n2", &["cluster", "remove", "n1"]);
     let token = bench.ctl("n2", &["cluster", "token"]).lines().next().unwrap().to_owned();
     bench.ctl("n1", &["cluster", "join", &token]);
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(cluster_id(&bench, "n1"), old);
     assert_eq!(bench.ctl("n1", &["kv", "get", "a/majority"]).trim(), "1");
     assert_eq!(removed_states(&bench, "n1").len(), 2, "as a member of the old cluster, and alone");

@@ -46,7 +46,7 @@ pub(super) fn run_template(bench: &Bench, name: &str) {
 
 /// Moves a package, once the node can take it.
 pub(super) fn move_to(bench: &Bench, name: &str, node: &str) {
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.until("the package has moved", || bench.try_ctl("n3", &["move", name, node]).0 == 0);
 }
 
@@ -173,7 +173,7 @@ fn bgp_follows_the_owner_across_three_subnets_for_ipv4_and_ipv6() {
     let before = routes();
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert!(before.contains("10.99.0.100") && routes() == before && serves("n1"), "{before}");
     bench.ctl("n3", &["restart", "bgp"]);
     bench.until("the package is served after a restart", || serves("n1") || serves("n2"));

@@ -48,7 +48,7 @@ fn a_node_with_a_full_disk_releases_its_packages_and_recovers_when_space_is_free
     assert!(console.contains("Free space on that filesystem"), "{console}");
     assert!(!console.contains("panicked"), "{console}");
     bench.lab.run_in("n1", &["rm", &filler], super::bench::PATIENCE).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.no_double_activity(watch);
 }
 
@@ -84,7 +84,7 @@ fn a_damaged_store_is_reported_with_a_remedy_and_the_node_rejoins_with_a_new_id(
     bench.ctl("n1", &["cluster", "remove", "n3"]);
     assert!(bench.ctl("n2", &["status"]).contains("two voters"));
     bench.join("n3");
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert!(id(&bench).unwrap() > old, "under a new id");
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
     bench.assert_no_failed_probes(watch);

@@ -32,7 +32,7 @@ pub(super) fn changing_the_lease_duration_interrupts_nothing() {
         };
         bench.until("every agent has begun again", || ["n1", "n2", "n3"].into_iter().all(taken_up));
         ["n1", "n2", "n3"].into_iter().for_each(|node| bench.agent_up(node));
-        bench.whole();
+        bench.wait_for_all_nodes();
         bench.still_answering(&watch, 20);
     }
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner.clone(), token, pid));

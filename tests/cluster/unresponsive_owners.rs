@@ -23,7 +23,7 @@ fn an_owner_that_also_leads_is_replaced_when_it_loses_power() {
     let at = bench.lab.power_off(&owner).unwrap();
     let next = bench.answered_elsewhere(&watch, at, &owner);
     bench.lab.power_on(&owner).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), next);
     bench.no_double_activity(watch);
 }
@@ -37,7 +37,7 @@ fn a_leading_owner_with_a_frozen_keeper_loses_both_roles() {
     let next = bench.answered_elsewhere(&watch, at, &owner);
     assert_ne!(bench.leader(), owner, "a leader without a keeper can expire nobody");
     bench.lab.thaw(&frozen).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), next);
     bench.no_double_activity(watch);
 }
@@ -52,7 +52,7 @@ fn an_owner_with_a_frozen_agent_releases_its_packages_after_the_grace_period() {
     bench.still_answering(&watch, 200);
     bench.answered_elsewhere(&watch, at, &owner);
     bench.lab.thaw(&frozen).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_ne!(bench.owner(), owner);
     bench.no_double_activity(watch);
 }
@@ -64,12 +64,12 @@ fn consecutive_partitions_cause_two_failovers() {
     let cut = bench.lab.cut(&first, Direction::Both).unwrap();
     let second = bench.answered_elsewhere(&watch, cut, &first);
     let healed = bench.lab.heal(&first).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.answered_by(&watch, healed, &second);
     let deaf = bench.lab.cut(&second, Direction::In).unwrap();
     let third = bench.answered_elsewhere(&watch, deaf, &second);
     bench.lab.heal(&second).unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     assert_eq!(bench.owner(), third);
     bench.no_double_activity(watch);
 }

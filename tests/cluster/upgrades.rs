@@ -61,7 +61,7 @@ fn upgrade(bench: &Bench, node: &str, program: &Path, version: &str) {
     bench.until("agent and keeper are the new ones", || {
         local(bench, node, "agent_version") == version && local(bench, node, "keeper_version") == version
     });
-    bench.whole();
+    bench.wait_for_all_nodes();
 }
 
 /// Simulates the next release by patching the version in a copy of this binary.

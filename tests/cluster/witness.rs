@@ -62,7 +62,7 @@ fn pair_and_witness(round_trip: Duration) -> Option<Bench> {
         nodes.iter().all(|node| timing(node).is_ok_and(|timing| timing.contains("witness")))
     });
     nodes.iter().for_each(|node| bench.agent_up(node));
-    bench.whole();
+    bench.wait_for_all_nodes();
     Some(bench)
 }
 
@@ -108,7 +108,7 @@ fn two_machines_and_a_far_witness_survive_the_loss_of_any_one() {
         eprintln!("{lost} lost, {owner} had the package: no answer for {outage:?}");
         assert!(owner == lost || bench.token() == token, "nothing was to move");
         bench.lab.power_on(lost).unwrap();
-        bench.whole();
+        bench.wait_for_all_nodes();
     }
 }
 
@@ -233,7 +233,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
 fn outages(bench: &Bench, rounds: usize) -> Vec<Duration> {
     bench.run_package(&["n1", "n2"]);
     let round = |_| {
-        bench.whole();
+        bench.wait_for_all_nodes();
         let (owner, watch) = (bench.owner(), bench.watch());
         let at = bench.lab.power_off(&owner).unwrap();
         bench.answered_elsewhere(&watch, at, &owner);

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use pkgctl::lab::Moment;
 
-use crate::bench::words_of;
+use crate::bench::panic_message;
 
 /// The serial port that `tests/guests/run` reads.
 const SERIAL_PORT: &str = "/dev/ttyS1";
@@ -63,7 +63,7 @@ pub fn run_all(scenarios: &[Scenario], wanted: &[String]) -> ExitCode {
         match catch_unwind(AssertUnwindSafe(|| run(&facts))) {
             Ok(()) => facts.line(format_args!("passed {name} in {:.1} s", took())),
             Err(panic) => {
-                let why = words_of(&*panic).unwrap_or("a panic without words");
+                let why = panic_message(&*panic).unwrap_or("a panic without words");
                 facts.line(format_args!("FAILED {name} after {:.1} s: {why}", took()));
                 failed = true;
             }

@@ -190,7 +190,7 @@ impl<'a> Story<'a> {
         self.grows("n2");
         raw.end();
         file.end();
-        bench.whole();
+        bench.wait_for_all_nodes();
         bench.until("n1 has unmounted it", || !self.mounted("n1"));
         bench.no_double_activity(watch);
         self.facts.shown("the old owner comes back, lets go of its mount, and nobody acted twice");
@@ -298,7 +298,7 @@ impl<'a> Story<'a> {
         assert_eq!(Disk::open(&self.lun.first).read(RAW_BLOCK), left, "written while nobody owned it");
         raw.end();
         lab.thaw(&ours).unwrap();
-        bench.whole();
+        bench.wait_for_all_nodes();
         bench.until("n2 has unmounted it", || !self.mounted("n2"));
         self.facts.shown("an owner that thaws when the next one has stopped in order is refused still (EBADE)");
     }

@@ -79,7 +79,7 @@ fn orderly(facts: &Facts) -> Bench {
 
     kill(init, Signal::SIGCONT).unwrap();
     bench.until("the next keeper arms it", armed);
-    bench.whole();
+    bench.wait_for_all_nodes();
     let at = bench.kill_role("n1", "keeper");
     bench.until("a next keeper petted it", || keepers(&bench) == 1 && Moment::now().since(at) > TIMEOUT * 3 / 2);
     assert!(armed());

@@ -46,8 +46,10 @@ fn contested(state: &State) -> Vec<String> {
 fn silent_gateways(state: &State) -> Vec<String> {
     let targets = running(state).filter_map(|(_, entry, _)| entry.definition.ping()).flat_map(|(_, targets)| targets);
     let warning = |target: &IpAddr| {
-        let silent =
-            state.interfaces.iter().filter(|(id, dead)| dead.is_silent(*target) && state.session_of(**id).is_some());
+        let silent = state
+            .interfaces
+            .iter()
+            .filter(|(id, dead)| dead.is_ping_unanswered(*target) && state.session_of(**id).is_some());
         let nodes: Vec<String> = silent.map(|(id, _)| state.name_of(*id)).collect();
         (!nodes.is_empty()).then(|| format!("ping target {target} does not answer pings from {}", nodes.join(", ")))
     };

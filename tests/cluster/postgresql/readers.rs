@@ -103,7 +103,7 @@ fn followers_serve_reads_within_the_lag_and_are_neither_awaited_nor_promoted() {
     pair.holds_for(Duration::from_secs(2), "n3 is not promoted", || bench.owner() != "n3");
     expect(pair.ctl("node undrain n1"), 0, "");
     lab.power_on("n2").unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     bench.until("a primary has all writes", || pair.has_lost_nothing());
 
     expect(pair.update_live(&NODES, &keys(&pair.database)), 0, "is updated");

@@ -79,7 +79,7 @@ fn a_database_of_0_3_0_is_upgraded_under_load_without_losing_a_write() {
     bench.lab.power_off("n1").unwrap();
     until_copy(bench, "n1", "stopped", "stale");
     bench.lab.power_on("n1").unwrap();
-    bench.whole();
+    bench.wait_for_all_nodes();
     pair.is_whole_with("n2");
     switch_to(&pair, "n1");
     switch_to(&pair, "n2");

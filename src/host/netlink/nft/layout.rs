@@ -1,6 +1,6 @@
 //! The fixed part of the guard: its chains, rules and set definitions.
 //!
-//! Every version of `nft` must be able to reload the output of `nft list ruleset` (tests/keeper/guard/printed.rs). So
+//! Every version of `nft` must be able to reload the output of `nft list ruleset` (tests/keeper/guard/firewalls.rs). So
 //! no name is a keyword, every key has a type, and no rule names an interface that may be missing at boot.
 
 use netlink_packet_netfilter::NetfilterProtoFamily as Family;

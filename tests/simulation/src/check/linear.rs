@@ -11,18 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// A successful read.
-    Seen {
-        revision: u64,
-        value: u64,
-    },
+    Seen { revision: u64, value: u64 },
     /// A successful write.
-    Written {
-        revision: u64,
-    },
+    Written { revision: u64 },
     /// A write that was rejected because the register has another revision.
-    Moved {
-        current: u64,
-    },
+    Moved { current: u64 },
     /// There was no response, or the outcome is unknown.
     Unknown,
 }
