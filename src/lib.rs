@@ -19,6 +19,7 @@
 
 pub mod agent;
 pub mod api;
+mod atomic_file;
 mod blocking;
 pub mod bounded;
 pub mod cli;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::engine::backoff::Backoff;
 use crate::engine::state::State;
 use crate::engine::{NodeId, SessionId, VoterTime};
 use crate::keeper_protocol::LeaseView;
@@ -15,8 +16,7 @@ const REGISTER_TOGETHER: Duration = Duration::from_millis(100);
 /// A session that can get a lease gets it within this time.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 /// Initial delay before registering again after sessions that never got a lease. It doubles with each such session.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(500), max: Duration::from_secs(10) };
 
 /// Local knowledge about sessions that is not in the log.
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl SessionTracker {
         let (count, _, ended) = self.leaseless_streak?;
         // The first failure is retried immediately.
         let doublings = count.checked_sub(2)?;
-        Some(ended + PAUSE_MIN.saturating_mul(1 << doublings.min(16)).min(PAUSE_MAX))
+        Some(ended + BACKOFF.nth(doublings))
     }
 
     /// When the next timer expires.

@@ -5,8 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The mode of a file that only its owner may access.
-pub const PRIVATE: u32 = 0o600;
+pub(super) use crate::atomic_file::PRIVATE;
 
 /// Creates a file, and fails if it already exists.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {

@@ -20,7 +20,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::delivery::{Backoff, PAUSE_MAX, RETRY_FOR, deliver};
+use self::delivery::{PAUSE_MAX, RETRY_FOR, RetryDelay, deliver};
 use self::quorum::Quorum;
 use super::platform::HostPlatform;
 use crate::agent::Agent;
@@ -135,7 +135,7 @@ async fn deliver_with_retries(agent: &Agent<HostPlatform>, target: &Target, aler
     let (cluster, began) = (cluster_name(agent), agent.platform.now());
     let mut dropped = None;
     for alert in alerts {
-        let mut backoff = Backoff::new();
+        let mut backoff = RetryDelay::new();
         while let Err(failure) = deliver(&target.way, &cluster, alert).await {
             let Some(mut pause) = backoff.pause(&target.name, &failure) else {
                 dropped = Some(failure.why);

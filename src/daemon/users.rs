@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::atomic_file;
 use crate::blocking;
 use crate::host::own_files;
 use crate::host::users::{UserError, lookup};
@@ -68,9 +69,7 @@ impl UserCache {
     fn save(&self) -> io::Result<()> {
         let _saving = self.saving.lock();
         let bytes = serde_json::to_vec(&*self.known())?;
-        let temporary = self.file.with_extension("new");
-        own_files::fresh(&temporary)?.write_all(&bytes)?;
-        std::fs::rename(temporary, &self.file)
+        atomic_file::write(&self.file, &bytes)
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Credentials>> {

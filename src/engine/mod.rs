@@ -26,6 +26,7 @@
 //! - [`check`]: invariant checks, independent of the code that maintains the invariants.
 
 pub mod apply;
+pub(crate) mod backoff;
 pub(crate) mod backup;
 pub(crate) mod batch;
 pub mod check;

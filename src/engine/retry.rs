@@ -5,12 +5,14 @@
 use serde::{Deserialize, Serialize};
 
 use super::WallMillis;
+use crate::engine::backoff::Backoff;
 use crate::package::Millis;
 
 /// Pause after the first failure.
 const PAUSE_MIN: Millis = Millis(1000);
 /// Longest pause.
 pub const PAUSE_MAX: Millis = Millis(60_000);
+const BACKOFF: Backoff = Backoff { first: PAUSE_MIN.duration(), max: PAUSE_MAX.duration() };
 /// The backoff resets after this long without a failure.
 const RESET_AFTER: Millis = Millis(10 * 60 * 1000);
 
@@ -31,8 +33,7 @@ impl Failures {
 
     /// The backoff before the node is retried.
     pub fn pause(&self) -> Millis {
-        let doubled = PAUSE_MIN.0.checked_shl(self.count.saturating_sub(1)).unwrap_or(u64::MAX);
-        Millis(if self.count > 16 { PAUSE_MAX.0 } else { doubled.min(PAUSE_MAX.0) })
+        BACKOFF.nth(self.count.saturating_sub(1)).into()
     }
 }
 

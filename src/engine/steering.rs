@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::state::PackageEntry;
 use super::{SessionId, State, VoterTime};
+use crate::engine::backoff::Backoff;
 use crate::package::{Finding, Package, PackageName};
 
 /// Begins the detail of a resource whose provider is not known to send traffic to the owner.
@@ -16,8 +17,7 @@ const METRIC_MAX: u32 = i32::MAX.unsigned_abs();
 /// A late call from the previous owner is most likely soon after a takeover, and providers limit the requests per hour.
 const POLL_FIRST: Duration = Duration::from_secs(2);
 const POLL_MAX: Duration = Duration::from_secs(60);
-const RETRY_FIRST: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(500), max: Duration::from_secs(30) };
 
 /// Counts a new owner. Tokens cannot serve as the count, because they outgrow the 32 bits of a metric.
 pub(super) fn count_ownership(state: &mut State, package: &PackageName) {
@@ -120,7 +120,7 @@ impl Schedule {
             }
             Destination::Unknown(why) => format!("{}: {why}", if self.is_confirmed { UNANSWERED } else { UNCONFIRMED }),
         };
-        self.due = Some(now + (RETRY_FIRST * 2_u32.pow(self.failures.min(16))).min(RETRY_MAX));
+        self.due = Some(now + BACKOFF.nth(self.failures));
         (self.failures, self.problem) = (self.failures.saturating_add(1), Some(problem));
     }
 

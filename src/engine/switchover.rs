@@ -9,11 +9,13 @@ use super::dependencies::{bases, colocated_bases, companions};
 use super::retry::{Failures, is_over};
 use super::state::{Eligibility, PackageEntry};
 use super::{Level, NodeId, SessionId, State, WallMillis};
+use crate::engine::backoff::Backoff;
 use crate::package::{Millis, Need, NodeName, PackageName, Thing, needs};
 
 /// After a failed switchover, automatic moves avoid the target for this long. The time doubles with each further failure.
 pub(super) const BACKOFF_MIN: Millis = Millis(5 * 60_000);
 const BACKOFF_MAX: Millis = Millis(24 * 3_600_000);
+const BACKOFF: Backoff = Backoff { first: BACKOFF_MIN.duration(), max: BACKOFF_MAX.duration() };
 
 /// The switchover state of one package.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,7 +127,7 @@ impl State {
 }
 
 fn backoff(failed: &Failures) -> Millis {
-    Millis((BACKOFF_MIN.0 << failed.count.saturating_sub(1).min(16)).min(BACKOFF_MAX.0))
+    BACKOFF.nth(failed.count.saturating_sub(1)).into()
 }
 
 /// Counts a failed switchover. The count starts over once the longest backoff has passed twice.

@@ -14,6 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Places, Scheduling};
+use crate::engine::backoff::Backoff;
 use crate::engine::frame::{self, Frames};
 use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
 use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION};
@@ -149,7 +150,7 @@ impl<C: ChildProcess> Launcher<C> {
 
     fn failed(&mut self, why: &str) {
         self.left = self.pause;
-        self.pause = (self.pause * 2).min(START_PAUSE_MAX);
+        self.pause = Backoff { first: RETRY, max: START_PAUSE_MAX }.after(self.pause);
         if self.is_new_error(why) {
             tracing::warn!(
                 "{why}; this node cannot own packages until a keeper is running. Retrying at intervals of up to \

@@ -2,6 +2,7 @@
 
 use std::ffi::CString;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::time::Duration;
 use std::{fs, io};
 
 use nix::errno::Errno;
@@ -10,6 +11,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getppid};
+
+use super::procfs::StatLine;
 
 /// The number of kernel signals, and of bits in a signal set.
 const SIGNALS: usize = 64;
@@ -57,8 +60,18 @@ impl Process {
 
     /// Whether the process has exited.
     pub fn ended(&self) -> bool {
-        let mut watched = [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)];
-        matches!(poll(&mut watched, PollTimeout::ZERO), Ok(1))
+        self.wait_for_exit(Duration::ZERO) == Ok(true)
+    }
+
+    /// Waits until all threads of the process have exited. Returns `false` on timeout.
+    pub(crate) fn wait_for_exit(&self, limit: Duration) -> Result<bool, Errno> {
+        let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
+        loop {
+            match poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], timeout) {
+                Err(Errno::EINTR) => {}
+                result => return result.map(|ready| ready > 0),
+            }
+        }
     }
 
     /// Reaps the process. Returns `None` if it is still running or is not a child.
@@ -168,12 +181,7 @@ pub fn name_thread(name: &str) {
 /// Overwrites the command line that `ps` shows, truncated to the original's length. Only for a forked, single-threaded
 /// process that never execs.
 pub fn show_words(words: &[&str]) {
-    // Fields 48 and 49 are `arg_start` and `arg_end`. Count from field 3, after the name, which can contain any
-    // character.
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(48 - 3);
-    let mut field = || fields.next().and_then(|field| field.parse::<usize>().ok()).filter(|address| *address > 0);
-    let (Some(start), Some(end)) = (field(), field()) else { return };
+    let Some((start @ 1.., end)) = StatLine::read("self").ok().and_then(|stat| stat.argument_area()) else { return };
     let room = end.saturating_sub(start);
     let mut line = words.join("\0").into_bytes();
     // The last byte must be NUL, or the kernel treats the command line as a single string.

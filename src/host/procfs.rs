@@ -2,8 +2,10 @@
 //!
 //! Command lines and environments are read from the process's memory. That can block, so async code must not call these.
 
-use std::fs;
+use std::fmt::Display;
 use std::path::PathBuf;
+use std::str::FromStr;
+use std::{fs, io};
 
 use nix::unistd::Pid;
 
@@ -33,24 +35,57 @@ pub(crate) fn last_pid() -> Option<i32> {
     fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
 }
 
-/// None for a process that has exited, even if it has not been reaped.
-pub(crate) fn stat(pid: Pid) -> Option<Stat> {
-    parse_stat(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
+/// The line of /proc/PID/stat.
+pub(crate) struct StatLine(pub String);
+
+impl StatLine {
+    /// `process` is a PID or `self`.
+    pub(crate) fn read(process: impl Display) -> io::Result<Self> {
+        Ok(Self(String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat"))?).into_owned()))
+    }
+
+    /// A field after the first, by its number in proc(5). Field 2 is the name, which can contain any character.
+    fn field<T: FromStr>(&self, number: usize) -> Option<T> {
+        let (name, rest) = self.0.split_once('(')?.1.rsplit_once(") ")?;
+        std::iter::once(name).chain(rest.split_whitespace()).nth(number - 2)?.parse().ok()
+    }
+
+    pub(crate) fn state(&self) -> Option<char> {
+        self.field(3)
+    }
+
+    pub(crate) fn parent(&self) -> Option<i32> {
+        self.field(4)
+    }
+
+    /// Clock ticks from boot to the fork.
+    pub(crate) fn start_time(&self) -> Option<u64> {
+        self.field(22)
+    }
+
+    /// The start and end addresses of the command line. They are 0 without permission to trace the process.
+    pub(crate) fn argument_area(&self) -> Option<(usize, usize)> {
+        self.field(48).zip(self.field(49))
+    }
 }
 
-fn parse_stat(text: &str) -> Option<Stat> {
-    let (name, rest) = text.split_once('(')?.1.rsplit_once(") ")?;
-    let mut fields = rest.split(' ');
-    let (state, parent, threads, started) = (fields.next()?, fields.next()?, fields.nth(15)?, fields.nth(1)?);
+/// None for a process that has exited, even if it has not been reaped.
+pub(crate) fn stat(pid: Pid) -> Option<Stat> {
+    parse_stat(&StatLine::read(pid).ok()?)
+}
+
+fn parse_stat(line: &StatLine) -> Option<Stat> {
+    let state = line.state()?;
+    let threads: u32 = line.field(20)?;
     // The first thread is also a zombie while the other threads continue.
-    if matches!(state, "Z" | "X") && matches!(threads, "0" | "1") {
+    if matches!(state, 'Z' | 'X') && threads <= 1 {
         return None;
     }
     Some(Stat {
-        name: name.to_owned(),
-        parent: Pid::from_raw(parent.parse().ok()?),
-        is_busy: matches!(state, "R" | "D"),
-        started_us: started.parse::<u64>().ok()? * TICK_US,
+        name: line.field(2)?,
+        parent: Pid::from_raw(line.parent()?),
+        is_busy: matches!(state, 'R' | 'D'),
+        started_us: line.start_time()? * TICK_US,
     })
 }
 
@@ -82,8 +117,9 @@ mod tests {
 
     #[test]
     fn a_name_may_contain_parentheses_and_only_a_zombie_without_threads_has_exited() {
-        let line =
-            |state, threads| format!("7 (a) S (b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 123 0 0");
+        let line = |state, threads| {
+            StatLine(format!("7 (a) S (b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 123 0 0"))
+        };
         let expected = Stat { name: "a) S (b".into(), parent: Pid::from_raw(5), is_busy: true, started_us: 1_230_000 };
         assert_eq!(parse_stat(&line("R", 1)), Some(expected));
         assert_eq!(parse_stat(&line("Z", 1)), None);

@@ -9,8 +9,9 @@ use std::process::{Command, ExitCode};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::prctl;
 use nix::sys::signal::{SigHandler, Signal, signal};
+use nix::unistd::Pid;
 
-use super::process::Handle;
+use crate::host::process::Process;
 
 /// Exit code when the command was not run at all, as in sh(1).
 const NOT_RUN: u8 = 127;
@@ -32,7 +33,7 @@ pub fn main(args: &[String]) -> ExitCode {
 
 /// Joins the node's namespaces. The PID namespace applies only to future children.
 fn enter(pid: &str) -> Result<()> {
-    let node = Handle::open(pid.parse().map_err(Error::other)?)?;
+    let node = Process::open(Pid::from_raw(pid.parse().map_err(Error::other)?))?;
     let mut spaces = CloneFlags::CLONE_NEWNET
         | CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWPID

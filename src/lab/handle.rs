@@ -20,10 +20,10 @@ use thiserror::Error;
 
 use super::moment::Moment;
 use super::order::{Cable, Direction, Order, TestbedNode, TestbedResponse, TestbedSpec, receive, send};
-use super::process::Handle;
 use super::spec::{self, CLIENT, LabNode, LabSpec, MAX_NODES};
 use super::userns::Restrictions;
 use super::{beats, process};
+use crate::host::process::Process;
 use crate::host::process::die_with_parent;
 
 /// How long to wait for another lab on this machine to finish.
@@ -242,7 +242,8 @@ impl Lab {
             .stderr(clone(&err)?)
             .spawn()
             .map_err(io("start a command in a node"))?;
-        let ended = Handle::open(child.id().cast_signed()).and_then(|handle| handle.wait_for_end(limit));
+        let ended =
+            Process::open(Pid::from_raw(child.id().cast_signed())).and_then(|handle| handle.wait_for_exit(limit));
         if !matches!(ended, Ok(true)) {
             // PDEATHSIG then kills its child inside the node.
             let _ = child.kill();
@@ -335,8 +336,8 @@ impl Testbed {
 impl Drop for Testbed {
     fn drop(&mut self) {
         self.orders = None;
-        let ended =
-            Handle::open(self.process.id().cast_signed()).and_then(|testbed| testbed.wait_for_end(TESTBED_LIMIT));
+        let ended = Process::open(Pid::from_raw(self.process.id().cast_signed()))
+            .and_then(|testbed| testbed.wait_for_exit(TESTBED_LIMIT));
         if !matches!(ended, Ok(true)) {
             let _ = self.process.kill();
         }

@@ -17,8 +17,8 @@ use super::cut::LinkFaults;
 use super::init::{InitReport, InitSpec};
 use super::line::DelayLine;
 use super::order::{TestbedNode, receive, send};
-use super::process::Handle;
 use crate::host::loopback_demo::INIT_ARGUMENTS;
+use crate::host::process::Process;
 
 /// Boot timeout. Setting up namespaces, mounts and addresses normally takes milliseconds.
 const UP_LIMIT: Duration = Duration::from_secs(20);
@@ -31,7 +31,8 @@ const MACHINE: i32 =
 
 /// A node that is on.
 pub(super) struct Running {
-    init: Handle,
+    pid: Pid,
+    init: Process,
     /// The delay line of a node with added latency.
     line: Option<DelayLine>,
     is_loopback: bool,
@@ -40,7 +41,7 @@ pub(super) struct Running {
 impl Running {
     /// The host PID of the node's init.
     pub(super) fn pid(&self) -> i32 {
-        self.init.pid()
+        self.pid.as_raw()
     }
 }
 
@@ -49,7 +50,8 @@ pub(super) fn power_on(node: &TestbedNode, command: Vec<String>, is_loopback: bo
     let console = OpenOptions::new().create(true).append(true).open(&node.console)?;
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_read_timeout(Some(UP_LIMIT))?;
-    let mut running = Running { init: start_init(theirs.into(), &console, is_loopback)?, line: None, is_loopback };
+    let pid = start_init(theirs.into(), &console, is_loopback)?;
+    let mut running = Running { pid, init: Process::open(pid)?, line: None, is_loopback };
     let plugged = if is_loopback { Ok(None) } else { bridge::plug(&node.wiring, running.pid()) };
     let up = plugged.and_then(|line| {
         running.line = line;
@@ -88,16 +90,16 @@ fn power_signal(is_loopback: bool) -> Signal {
 }
 
 fn end_init(running: &Running) -> Result<()> {
-    running.init.send(power_signal(running.is_loopback))?;
-    if !running.init.wait_for_end(DOWN_LIMIT)? {
+    running.init.signal(power_signal(running.is_loopback) as i32)?;
+    if !running.init.wait_for_exit(DOWN_LIMIT)? {
         return Err(Error::new(ErrorKind::TimedOut, "one of its processes cannot be killed"));
     }
-    waitpid(Pid::from_raw(running.pid()), Some(WaitPidFlag::empty()))?;
+    waitpid(running.pid, Some(WaitPidFlag::empty()))?;
     Ok(())
 }
 
 /// Forks a child into new namespaces, where it becomes `pkgctl lab-init` with `socket` as its standard input.
-fn start_init(socket: OwnedFd, console: &File, is_loopback: bool) -> Result<Handle> {
+fn start_init(socket: OwnedFd, console: &File, is_loopback: bool) -> Result<Pid> {
     // This path names the running binary even if the file has been replaced.
     let path = CString::new("/proc/self/exe")?;
     let (arguments, namespaces) = if is_loopback { (&INIT_ARGUMENTS[..], 0) } else { (&["lab-init"][..], MACHINE) };
@@ -111,7 +113,7 @@ fn start_init(socket: OwnedFd, console: &File, is_loopback: bool) -> Result<Hand
             // SAFETY: exits the forked child without running the parent's exit handlers.
             unsafe { libc::_exit(127) }
         }
-        Ok(pid) if pid > 0 => Handle::open(pid),
+        Ok(pid) if pid > 0 => Ok(Pid::from_raw(pid)),
         Ok(_) | Err(_) => Err(Error::last_os_error()),
     }
 }

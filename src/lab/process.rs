@@ -9,11 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 
 use super::moment::wait_until;
-use crate::host::process::{ended_child, has_children, reap_child};
+use crate::host::process::{Process, ended_child, has_children, reap_child};
+use crate::host::procfs::{self, StatLine};
 
 /// How long killed processes may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(30);
@@ -48,70 +49,21 @@ impl NodeProcess {
 
     /// Sends a signal. Returns `false` if the process has exited, even if its PID has been reused.
     pub fn send(&self, signal: Signal) -> Result<bool> {
-        let handle = match Handle::open(self.pid) {
-            Err(e) if e.raw_os_error() == Some(libc::ESRCH) => return Ok(false),
-            other => other?,
-        };
-        // The pidfd refers to the PID's current process; the start time shows whether that is still the same one.
-        if read(self.pid).is_none_or(|now| now.started != self.started) {
-            return Ok(false);
+        let sent = Process::open(Pid::from_raw(self.pid)).and_then(|process| match read(self.pid) {
+            // The pidfd refers to the PID's current process; the start time shows whether that is still the same one.
+            Some(now) if now.started == self.started => process.signal(signal as i32),
+            _ => Err(Errno::ESRCH),
+        });
+        match sent {
+            Ok(()) => Ok(true),
+            Err(Errno::ESRCH) => Ok(false),
+            Err(errno) => Err(errno.into()),
         }
-        handle.send(signal)
     }
 
     /// Rereads the process's state; `None` if it has exited or is a zombie.
     pub fn again(&self) -> Option<Self> {
         read(self.pid).filter(|now| now.started == self.started && now.state != 'Z')
-    }
-}
-
-/// A pidfd, which is safe against PID reuse.
-pub(super) struct Handle {
-    pid: i32,
-    fd: OwnedFd,
-}
-
-impl Handle {
-    pub(super) fn open(pid: i32) -> Result<Self> {
-        // SAFETY: plain system call; on success it returns a new descriptor that nobody else owns.
-        let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
-        let fd = i32::try_from(fd).ok().filter(|fd| *fd >= 0).ok_or_else(Error::last_os_error)?;
-        // SAFETY: as above.
-        Ok(Self { pid, fd: unsafe { OwnedFd::from_raw_fd(fd) } })
-    }
-
-    pub(super) fn pid(&self) -> i32 {
-        self.pid
-    }
-
-    /// Returns `false` if the process has exited.
-    pub(super) fn send(&self, signal: Signal) -> Result<bool> {
-        let null = std::ptr::null::<libc::siginfo_t>();
-        // SAFETY: plain system call on a descriptor we own, without a siginfo.
-        let sent = unsafe { libc::syscall(libc::SYS_pidfd_send_signal, self.fd.as_raw_fd(), signal as i32, null, 0) };
-        match (sent, Error::last_os_error()) {
-            (0, _) => Ok(true),
-            (_, e) if e.raw_os_error() == Some(libc::ESRCH) => Ok(false),
-            (_, e) => Err(e),
-        }
-    }
-
-    /// Waits until all threads of the process have exited. Returns `false` on timeout.
-    pub(super) fn wait_for_end(&self, limit: Duration) -> Result<bool> {
-        let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
-        loop {
-            match poll(&mut [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)], timeout) {
-                Ok(ready) => return Ok(ready > 0),
-                Err(Errno::EINTR) => {}
-                Err(errno) => return Err(errno.into()),
-            }
-        }
-    }
-}
-
-impl AsFd for Handle {
-    fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
-        self.fd.as_fd()
     }
 }
 
@@ -121,7 +73,8 @@ impl AsFd for Handle {
 pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
     let namespace = |pid: i32| fs::metadata(format!("/proc/{pid}/ns/pid")).map(|m| m.ino()).ok();
     let Some(home) = namespace(init) else { return Vec::new() };
-    let all: BTreeMap<i32, NodeProcess> = pids().into_iter().filter_map(|pid| Some((pid, read(pid)?))).collect();
+    let all: BTreeMap<i32, NodeProcess> =
+        procfs::pids().into_iter().map(Pid::as_raw).filter_map(|pid| Some((pid, read(pid)?))).collect();
     // Include the namespace's members and their descendants, because a leash's init has its own namespace.
     // A loopback node shares its namespace with the whole machine, so only descent counts there.
     let is_isolated = namespace(std::process::id().cast_signed()).is_some_and(|own| own != home);
@@ -152,13 +105,8 @@ pub(super) fn kill_descendants() {
     });
 }
 
-fn pids() -> Vec<i32> {
-    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
-    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
-}
-
 fn read(pid: i32) -> Option<NodeProcess> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let stat = StatLine::read(pid).ok()?;
     let (state, parent, started) = fields(&stat)?;
     let argv = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let argv = argv.split(|b| *b == 0).map(|arg| String::from_utf8_lossy(arg).into_owned());
@@ -167,13 +115,8 @@ fn read(pid: i32) -> Option<NodeProcess> {
     Some(NodeProcess { pid, parent, state, argv, started })
 }
 
-/// State, parent and start time of a line of /proc/PID/stat; the second field may itself contain spaces and brackets.
-fn fields(stat: &str) -> Option<(char, i32, u64)> {
-    let mut rest = stat.rsplit_once(") ")?.1.split(' ');
-    let state = rest.next()?.chars().next()?;
-    let parent = rest.next()?.parse().ok()?;
-    let started = rest.nth(17)?.parse().ok()?;
-    Some((state, parent, started))
+fn fields(stat: &StatLine) -> Option<(char, i32, u64)> {
+    Some((stat.state()?, stat.parent()?, stat.start_time()?))
 }
 
 #[cfg(test)]
@@ -189,7 +132,7 @@ mod tests {
     fn a_name_with_brackets_does_not_shift_the_fields_of_stat() {
         let mut line = "42 (a) b (c)) T 7".to_owned();
         (5..=21).for_each(|field| line.push_str(&format!(" {field}")));
-        assert_eq!(fields(&format!("{line} 12345 0")), Some(('T', 7, 12345)));
+        assert_eq!(fields(&StatLine(format!("{line} 12345 0"))), Some(('T', 7, 12345)));
     }
 
     #[test]

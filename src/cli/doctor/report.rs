@@ -4,11 +4,11 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tempfile::NamedTempFile;
 
 use super::Finding;
 use super::survey::Survey;
 use crate::api::types::diagnostics::{HostDiagnostics, NodeDiagnostics, Redaction};
+use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::readable;
@@ -23,8 +23,7 @@ const PART_BYTES: usize = 128 << 10;
 /// A report that appears under its name only when it is complete.
 pub(super) struct Report {
     path: PathBuf,
-    /// Has mode 0600.
-    file: NamedTempFile,
+    file: AtomicFile,
 }
 
 impl Report {
@@ -34,15 +33,14 @@ impl Report {
         if path.symlink_metadata().is_ok() {
             return Err(Failed::usage(format!("cannot write the report: {shown} already exists; specify a new file")));
         }
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let file =
-            NamedTempFile::new_in(dir).map_err(|e| Failed::usage(format!("cannot write {shown}: {}", e.kind())))?;
+            AtomicFile::new(path, PRIVATE).map_err(|e| Failed::usage(format!("cannot write {shown}: {}", e.kind())))?;
         Ok(Self { path: path.to_owned(), file })
     }
 
     /// Returns the file's name.
     pub(super) async fn write(
-        mut self,
+        self,
         client: &Client,
         survey: Option<&Survey>,
         findings: &[Finding],
@@ -62,8 +60,8 @@ impl Report {
         }
         let shown = self.path.display().to_string();
         let failed = |error: std::io::Error| Failed::outcome(format!("cannot write {shown}: {error}"));
-        self.file.write_all(readable(&text).as_bytes()).map_err(failed)?;
-        self.file.persist_noclobber(&self.path).map_err(|error| failed(error.error))?;
+        self.file.file().write_all(readable(&text).as_bytes()).map_err(failed)?;
+        self.file.commit_new().map_err(failed)?;
         Ok(shown)
     }
 }

@@ -8,6 +8,7 @@ use super::verbs::Save;
 use super::{Client, Failed, Out, below, directory};
 use crate::api::types::Failure;
 use crate::api::types::kv::{KvItem, KvSaved};
+use crate::atomic_file::{AtomicFile, PRIVATE, sync_parent};
 use crate::bounded;
 use crate::cli::print::count;
 use crate::config::FILE_LIMIT;
@@ -192,13 +193,11 @@ pub async fn save_local_keys(client: &Client, path: &Path, alone_after: Option<L
 /// Writes the backup atomically and durably.
 pub(super) async fn into_file(saved: Saved, head: Head, path: &Path) -> Result<Head, Failed> {
     let failed = |e: std::io::Error| Failed::outcome(format!("cannot write {}: {e}", path.display()));
-    let place = path.parent().filter(|place| !place.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(place).map_err(failed)?;
-    write(saved, &head, &mut file).await?;
-    file.as_file().sync_all().map_err(failed)?;
-    file.persist(path).map_err(|e| failed(e.error))?;
+    let new = AtomicFile::new(path, PRIVATE).map_err(failed)?;
+    write(saved, &head, &mut new.file()).await?;
+    new.sync_and_commit().map_err(failed)?;
     // Best effort: some filesystems cannot sync a directory.
-    let _ = std::fs::File::open(place).and_then(|directory| directory.sync_all());
+    let _ = sync_parent(path);
     Ok(head)
 }
 

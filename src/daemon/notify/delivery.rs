@@ -5,6 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::formats::{payload, whole};
 use crate::config::notify::{Channel, Format, Webhook};
+use crate::engine::backoff::Backoff;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::notice::{Alert, Notice};
 use crate::engine::output::{plain_text, quoted};
@@ -19,15 +20,16 @@ const ATTEMPT_WITHIN: Duration = Duration::from_secs(30);
 /// Pause after the first failed attempt; it doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff { first: PAUSE_MIN, max: PAUSE_MAX };
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// How long a notification is retried.
 pub(super) const RETRY_FOR: Duration = Duration::from_secs(600);
 
 /// The pauses between the attempts for one notification.
-pub(super) struct Backoff(Duration);
+pub(super) struct RetryDelay(Duration);
 
-impl Backoff {
+impl RetryDelay {
     pub(super) fn new() -> Self {
         Self(PAUSE_MIN)
     }
@@ -42,7 +44,7 @@ impl Backoff {
             tracing::warn!(%target, "cannot deliver a notification, will retry: {}", failure.why);
         }
         let pause = self.0.max(requested.min(RETRY_AFTER_MAX));
-        self.0 = (self.0 * 2).min(PAUSE_MAX);
+        self.0 = BACKOFF.after(self.0);
         Some(pause)
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::cluster_name;
-use super::delivery::{Backoff, RETRY_FOR, deliver};
+use super::delivery::{RETRY_FOR, RetryDelay, deliver};
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
@@ -97,7 +97,7 @@ pub(super) async fn report(
         let current = *quorum.borrow_and_update();
         let is_lost = matches!(current, Quorum::Lost { .. });
         let Some(alert) = alert(agent, target, current).filter(|_| is_lost != is_open) else { continue };
-        let (mut backoff, began) = (Backoff::new(), agent.platform.now());
+        let (mut backoff, began) = (RetryDelay::new(), agent.platform.now());
         let is_delivered = loop {
             let Err(failure) = deliver(&target.way, &cluster_name(agent), &alert).await else { break true };
             // The fault that cost the quorum may also block the target, for any length of time.

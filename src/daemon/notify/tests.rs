@@ -68,7 +68,7 @@ async fn a_pagerduty_test_triggers_an_incident_and_resolves_it() {
 
 #[test]
 fn retries_back_off_and_wait_at_least_as_long_as_requested() {
-    let mut backoff = Backoff::new();
+    let mut backoff = RetryDelay::new();
     let pauses = [Some(0), Some(0), Some(90), Some(0), Some(u64::MAX), None].map(|seconds| {
         let failure = Undelivered { why: String::new(), retry_after: seconds.map(Duration::from_secs) };
         backoff.pause("t", &failure).map(|pause| pause.as_secs())

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
 use super::{LogIndex, NodeId, SessionId, State, WallMillis};
+use crate::engine::backoff::Backoff;
 use crate::package::{Millis, NodeName, PackageName};
 
 /// Maximum number of options per device.
@@ -32,6 +33,7 @@ pub const TIMEOUT_DEFAULT: Millis = Millis::from_secs(60);
 pub const RETRY_FIRST: Millis = Millis::from_secs(5);
 /// Longest pause between two attempts.
 pub const RETRY_MAX: Millis = Millis::from_secs(80);
+const BACKOFF: Backoff = Backoff { first: RETRY_FIRST.duration(), max: RETRY_MAX.duration() };
 /// How a node is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -176,8 +178,7 @@ impl Fencing {
 
     /// The backoff before the next attempt.
     pub fn pause(&self) -> Millis {
-        let doublings = self.failures.saturating_sub(1).min(10);
-        Millis(RETRY_FIRST.0.saturating_mul(1 << doublings)).min(RETRY_MAX)
+        BACKOFF.nth(self.failures.saturating_sub(1)).into()
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState};
 use crate::engine::apply::clip;
+use crate::engine::backoff::Backoff;
 use crate::engine::{Command, Level, NodeId, State, VoterTime};
 use crate::package::PackageName;
 use crate::package::kind::ReplicationMode;
@@ -14,8 +15,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Limits the entries for a changing activity, such as the progress of a clone.
 const ACTIVITY_EVERY: Duration = Duration::from_secs(1);
 /// Each join of a flapping copy stalls commits, so the pause before it doubles.
-const JOIN_PAUSE_FIRST: Duration = Duration::from_secs(1);
-const JOIN_PAUSE_MAX: Duration = Duration::from_secs(60);
+const JOIN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
 
 /// The timers of one agent for one copy.
 #[derive(Clone, Debug, Default)]
@@ -180,8 +180,8 @@ impl Monitor {
             return None;
         }
         if let Some(joined) = self.joined.take() {
-            let was_stable = now.since(joined) >= JOIN_PAUSE_MAX;
-            let pause = (self.join_pause * 2).clamp(JOIN_PAUSE_FIRST, JOIN_PAUSE_MAX);
+            let was_stable = now.since(joined) >= JOIN_BACKOFF.max;
+            let pause = JOIN_BACKOFF.after(self.join_pause);
             self.join_pause = if was_stable { Duration::ZERO } else { pause };
         }
         if copy.rebuild.is_some_and(|rebuild| rebuild.index > seen.rebuilt) {

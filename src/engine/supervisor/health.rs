@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::progress::MAINTENANCE_NOTE;
 use super::{Action, Duty, Phase, ResourceState, Slot, Supervisor, Work};
+use crate::engine::backoff::Backoff;
 use crate::engine::steering::UNCONFIRMED;
 use crate::engine::{Token, VoterTime};
 use crate::package::kind::Hold;
@@ -213,8 +214,8 @@ impl Supervisor {
             }
             (Finding::Well, false) => slot.health.failed = 0,
             (Finding::Ill { why } | Finding::Gone { why }, true) => {
-                let pause = FIRST_PAUSE * 2_u32.saturating_pow(slot.health.failed.min(16));
-                slot.health.next_at = Some(now + pause.min(check.every.duration()));
+                let backoff = Backoff { first: FIRST_PAUSE, max: check.every.duration() };
+                slot.health.next_at = Some(now + backoff.nth(slot.health.failed));
                 slot.health.failed += 1;
                 // Most services need a moment to become healthy, so only a longer wait is reported, once.
                 if slot.health.failed == SLOW_START_CHECKS && !slot.is_manual {

@@ -5,13 +5,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::engine::VoterTime;
+use crate::engine::backoff::Backoff;
 
 /// The minimum uptime of a stable run. To reset the backoff, a run must also last as long as the previous pause.
 pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(1);
 /// The pause before the second restart without a stable run. It doubles with each further one.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
 
 /// The recent restarts of one resource. No more are stored than the limit passed to `allow`.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +46,7 @@ impl Restarts {
         let long_enough = STABLE_UPTIME.max(self.pause.unwrap_or_default());
         let was_stable = self.up_since.take().is_none_or(|since| now.since(since) >= long_enough);
         let pause = match self.pause {
-            Some(last) if !was_stable => (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX),
+            Some(last) if !was_stable => BACKOFF.after(last),
             Some(_) | None => Duration::ZERO,
         };
         self.pause = Some(pause);

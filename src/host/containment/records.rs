@@ -7,6 +7,7 @@ use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
+use crate::atomic_file;
 use crate::host::own_files;
 use crate::resource::inspector::Instances;
 use crate::resource::instance::Instance;
@@ -51,8 +52,6 @@ impl Records {
     }
 
     fn write(&self, saved: &Saved) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        own_files::fresh(&temporary)?.write_all(&serde_json::to_vec(saved)?)?;
-        fs::rename(temporary, &self.path)
+        atomic_file::write(&self.path, &serde_json::to_vec(saved)?)
     }
 }

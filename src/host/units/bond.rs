@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::container;
+use crate::atomic_file::AtomicFile;
 use crate::host::units::tag::Tag;
 
 /// Not /run: the drop-in must survive a reboot, or the service could start without a lease.
@@ -84,9 +86,13 @@ fn replace(path: &Path, new: &str) -> Result<bool, String> {
         return Ok(false);
     }
     // A reload that found the file half written would unbind a running service.
-    let temporary = path.with_extension("new");
-    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&temporary, new));
-    written.and_then(|()| fs::rename(&temporary, path)).map_err(|error| format!("{}: {error}", path.display()))?;
+    let write = || {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let next = AtomicFile::via(path, &path.with_extension("new"), 0o666)?;
+        next.file().write_all(new.as_bytes())?;
+        next.commit()
+    };
+    write().map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(true)
 }
 

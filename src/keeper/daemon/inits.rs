@@ -14,6 +14,7 @@ use nix::unistd::Pid;
 use super::{KeeperError, file};
 use crate::host::own_files;
 use crate::host::process::{Process, pid_of};
+use crate::host::procfs::StatLine;
 
 const PRIVATE_MODE: u32 = 0o700;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -90,11 +91,7 @@ fn running(name: &str) -> Option<Process> {
 
 /// When a process started, in clock ticks since the boot.
 fn start_time(pid: i32) -> io::Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // Field 2 is the name in parentheses and may contain any character. The start time is field 22.
-    let after = text.rsplit_once(')').map(|(_, rest)| rest);
-    let field = after.and_then(|rest| rest.split_whitespace().nth(22 - 3));
-    field.and_then(|f| f.parse().ok()).ok_or_else(|| io::Error::other("no start time in /proc"))
+    StatLine::read(pid)?.start_time().ok_or_else(|| io::Error::other("no start time in /proc"))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
+use crate::atomic_file;
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
 
@@ -36,9 +37,7 @@ impl<'s> StartupStatus<'s> {
 
     /// Replaces the file atomically, because the agent may read it at any time.
     fn write(&self, what: &str) -> io::Result<()> {
-        let temporary = self.path.with_extension("new");
-        own_files::fresh(&temporary)?.write_all(what.as_bytes())?;
-        fs::rename(temporary, &self.path)
+        atomic_file::write(&self.path, what.as_bytes())
     }
 
     /// Removes the status file.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::atomic_file;
 use crate::host::own_files;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -83,9 +84,7 @@ impl Record {
                 other => other,
             };
         }
-        let new = self.path.with_extension("new");
-        own_files::fresh(&new)?.write_all(&serde_json::to_vec(&self.content)?)?;
-        fs::rename(&new, &self.path)
+        atomic_file::write(&self.path, &serde_json::to_vec(&self.content)?)
     }
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::Task;
+use crate::atomic_file;
 use crate::host::own_files;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -104,16 +105,8 @@ impl Record {
     }
 
     fn write(&self) -> io::Result<()> {
-        let new = self.path.with_extension("new");
-        let write = || {
-            own_files::fresh(&new)?.write_all(&serde_json::to_vec(&self.content)?)?;
-            fs::rename(&new, &self.path)
-        };
-        write().map_err(|e| {
-            // A partial file would waste space.
-            let _ = fs::remove_file(&new);
-            io::Error::new(e.kind(), format!("{}: {e}", new.display()))
-        })
+        atomic_file::write(&self.path, &serde_json::to_vec(&self.content)?)
+            .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.path.with_extension("new").display())))
     }
 }
 

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 
 use super::{Credentials, IdentityError, PrivateKey};
+use crate::atomic_file::AtomicFile;
 use crate::bounded::{self, Limit};
 
 /// Mode of the directory.
@@ -149,11 +150,9 @@ pub(in crate::net) fn read_private(path: &Path) -> Result<Option<String>, Identi
 
 pub(in crate::net) fn write(dir: &Path, path: &Path, content: &[u8], mode: u32) -> Result<(), IdentityError> {
     let fail = |source| IdentityError::Io { what: "write", path: path.into(), source };
-    let temporary = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(dir);
-    let mut temporary = temporary.map_err(fail)?;
-    temporary.write_all(content).map_err(fail)?;
-    temporary.as_file().sync_all().map_err(fail)?;
-    temporary.persist(path).map_err(|e| fail(e.error))?;
+    let new = AtomicFile::new(path, mode).map_err(fail)?;
+    new.file().write_all(content).map_err(fail)?;
+    new.sync_and_commit().map_err(fail)?;
     sync_dir(dir)
 }
 

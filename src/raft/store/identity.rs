@@ -18,6 +18,7 @@ use super::load::OpenError;
 use super::snapshot::{Snapshot, SnapshotFiles};
 use super::tail::{Tail, TailFile};
 use super::{Table, Write, key, snapshot};
+use crate::atomic_file::AtomicFile;
 use crate::engine::codec::seal;
 use crate::engine::{ClusterId, NodeId, Profile};
 use crate::raft::record::Vote;
@@ -196,25 +197,13 @@ pub fn write_file(path: &Path, bytes: &[u8], disk: &dyn Disk) -> io::Result<()> 
 /// # Errors
 /// As for [`write_file`], and any error of `fill`.
 pub fn replace_file(path: &Path, disk: &dyn Disk, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
-    let temporary = temporary_name(path);
-    match std::fs::remove_file(&temporary) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        Ok(()) | Err(_) => {}
-    }
-    // Create the file with private permissions, because a snapshot contains the cluster's keys.
-    let file = File::options().read(true).write(true).create_new(true).mode(FILE_MODE).open(&temporary)?;
-    fill(&file)?;
-    disk.sync(Part::Snapshot, &file)?;
-    std::fs::rename(&temporary, path)?;
+    // The file is private, because a snapshot contains the cluster's keys.
+    let new = AtomicFile::via(path, &path.with_added_extension(TEMPORARY), FILE_MODE)?;
+    fill(new.file())?;
+    disk.sync(Part::Snapshot, new.file())?;
+    let file = new.commit()?;
     sync_directory(disk, path.parent().unwrap_or(Path::new("/")))?;
     Ok(file)
-}
-
-fn temporary_name(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".");
-    name.push(TEMPORARY);
-    path.with_file_name(name)
 }
 
 fn make_directory(path: &Path) -> io::Result<()> {

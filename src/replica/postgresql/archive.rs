@@ -16,6 +16,7 @@ use super::directory::{names, sync_parent};
 use super::installation::Installation;
 use super::wal::{Wal, segment_header, segment_name, timeline_of};
 use super::{Postgresql, in_background};
+use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::engine::BootTime;
 use crate::engine::replication::Warning;
 use crate::host::clock::boot_now;
@@ -224,12 +225,11 @@ async fn spool(site: &Installation, name: &str) -> Result<()> {
     let (saved, ready) = (spool.join(name), status_file(&spool, name, "ready"));
     let copy = move || {
         fs::create_dir_all(spool.join(STATUS))?;
-        let file = tempfile::NamedTempFile::new_in(&spool)?;
-        fs::copy(&original, file.path())?;
-        // It fails if the segment was recycled meanwhile.
-        fs::metadata(&original)?;
-        file.as_file().sync_all()?;
-        file.persist(&saved)?;
+        let new = AtomicFile::new(&saved, PRIVATE)?;
+        std::io::copy(&mut File::open(&original)?, &mut new.file())?;
+        // Reading the metadata fails if the segment was recycled meanwhile.
+        new.file().set_permissions(fs::metadata(&original)?.permissions())?;
+        new.sync_and_commit()?;
         File::create(ready)?;
         sync_parent(&saved)
     };

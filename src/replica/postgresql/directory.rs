@@ -11,6 +11,8 @@ use ring::rand::SystemRandom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(super) use crate::atomic_file::sync_parent;
+use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId};
 use crate::package::kind::PostgresqlResource;
@@ -201,14 +203,12 @@ pub(super) fn replace(path: &Path, contents: impl AsRef<[u8]>) -> Result<()> {
     let write = || -> io::Result<()> {
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         // Backups and rewinds skip this prefix.
-        let mut file =
-            tempfile::Builder::new().prefix("pgsql_tmp").tempfile_in(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
-        file.write_all(contents)?;
+        let new = AtomicFile::with_prefix(&path, "pgsql_tmp", PRIVATE)?;
+        new.file().write_all(contents)?;
         if let Ok(old) = fs::metadata(&path) {
-            file.as_file().set_permissions(old.permissions())?;
+            new.file().set_permissions(old.permissions())?;
         }
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
+        new.sync_and_commit()?;
         sync_parent(&path)
     };
     if fs::read(path).is_ok_and(|old| old == contents) {
@@ -240,10 +240,6 @@ fn remove(path: &Path) -> Result<()> {
             removed.and_then(|()| sync_parent(path)).with_context(|| format!("cannot remove {}", path.display()))
         }
     }
-}
-
-pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().ok_or(ErrorKind::InvalidInput)?)?.sync_all()
 }
 
 #[cfg(test)]

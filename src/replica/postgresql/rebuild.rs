@@ -20,14 +20,14 @@ use super::upstream::{Probe, RETRY};
 use super::wal::{Control, ControlState};
 use super::{Postgresql, own_files};
 use crate::engine::LogIndex;
+use crate::engine::backoff::Backoff;
 use crate::engine::replication::{Content, Orders, Rebuild, Upstream};
 use crate::host::clock::{boot_now, wall_now};
 use crate::replica::controller::{Fatal, SOON, STEADY, log};
 use crate::replica::tool;
 
 /// Every attempt to clone makes the primary write a checkpoint, so the pause after a failure doubles.
-const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MAX: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff { first: Duration::from_secs(2), max: Duration::from_secs(300) };
 /// A copy that still diverges after this many rewinds is cloned.
 const REWINDS_MAX: u32 = 3;
 /// Each clone keeps the previous directory, so clones that never catch up would fill the disk.
@@ -74,7 +74,7 @@ impl Postgresql {
             }
             Err(error) if error.is::<Fatal>() => return Err(error),
             Err(error) => {
-                let pause = (RETRY_FIRST * 2_u32.saturating_pow(self.standby.failures.min(16))).min(RETRY_MAX);
+                let pause = BACKOFF.nth(self.standby.failures);
                 let why = format!("cannot rebuild the copy from {}: {error:#}", upstream.node);
                 self.standby.failures += 1;
                 self.standby.retry = Some((rebuild.index, boot_now() + pause, why.clone()));

@@ -31,6 +31,7 @@ use crate::cli::print::Out;
 use crate::cli::report;
 use crate::cli::witness::{self as verb, WitnessArgs};
 use crate::config::REMOVAL_FILE;
+use crate::engine::backoff::Backoff;
 use crate::host::clock::boot_now;
 use crate::host::own_files;
 use crate::net::tls::short_name;
@@ -42,8 +43,7 @@ const CLUSTERS: &str = "clusters";
 /// Interval for rescanning the nodes' directories.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Bounds of the exponential backoff for restarting a failed node.
-const RESTART_DELAY_MIN: Duration = Duration::from_secs(1);
-const RESTART_DELAY_MAX: Duration = Duration::from_secs(60);
+const RESTART_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// How long a node may take to learn that it was removed.
 const REMOVAL_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 /// How long a new node may take to start before its join.
@@ -225,7 +225,7 @@ impl Nodes {
 
 /// Runs one node until it is stopped, and restarts it after a failure without affecting the others.
 async fn serve_with_restarts(home: &Home, holder: &Path, mut stop_requests: StopRequests) {
-    let (mut pause, mut last_error) = (RESTART_DELAY_MIN, String::new());
+    let (mut pause, mut last_error) = (RESTART_BACKOFF.first, String::new());
     while *stop_requests.borrow() == 0 {
         let begun = boot_now();
         let Err(failed) = serve(home, holder, stop_requests.clone()).await else { return };
@@ -241,10 +241,10 @@ async fn serve_with_restarts(home: &Home, holder: &Path, mut stop_requests: Stop
         if is_final {
             return wait_for_stop(&mut stop_requests, 1).await;
         }
-        pause = if boot_now().since(begun) > RESTART_DELAY_MAX {
-            RESTART_DELAY_MIN
+        pause = if boot_now().since(begun) > RESTART_BACKOFF.max {
+            RESTART_BACKOFF.first
         } else {
-            (pause * 2).min(RESTART_DELAY_MAX)
+            RESTART_BACKOFF.after(pause)
         };
         let _ = timeout(pause, wait_for_stop(&mut stop_requests, 1)).await;
     }

@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use self::firewall::Firewall;
+use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::bounded;
 use crate::cli::args::{Args, SetupArgs};
 use crate::cli::exit::Failed;
@@ -216,16 +217,13 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failed> {
     let written = || {
         let dir = path.parent().unwrap_or(Path::new("/"));
         fs::create_dir_all(dir)?;
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.write_all(bytes)?;
-        file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path).map_err(|e| e.error)
+        let new = AtomicFile::new(path, PRIVATE)?;
+        new.file().write_all(bytes)?;
+        new.file().set_permissions(fs::Permissions::from_mode(mode))?;
+        new.sync_and_commit()
     };
     let kept = "the steps above were completed, and it is safe to run `pkgctl setup` again";
-    written()
-        .map(drop)
-        .map_err(|e: io::Error| Failed::outcome(format!("{} cannot be written: {e}; {kept}", path.display())))
+    written().map_err(|e: io::Error| Failed::outcome(format!("{} cannot be written: {e}; {kept}", path.display())))
 }
 
 #[cfg(test)]

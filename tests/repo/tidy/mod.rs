@@ -68,6 +68,7 @@ fn is_short(source: &Source) -> Violations {
 
 /// The modules that each top-level module may use. They must precede it in this list, which rules out cycles.
 const LAYERS: &[(&str, &[&str])] = &[
+    ("atomic_file", &[]),
     ("blocking", &[]),
     ("bounded", &[]),
     ("table", &[]),
@@ -77,16 +78,20 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("config", &["package", "engine", "bounded"]),
     ("resource", &["package", "engine"]),
     ("keeper_protocol", &["package", "engine", "resource"]),
-    ("raft", &["package", "engine"]),
-    ("host", &["blocking", "package", "engine", "resource", "keeper_protocol", "config"]),
-    ("net", &["blocking", "package", "engine", "raft", "config", "bounded"]),
-    ("keeper", &["package", "engine", "resource", "keeper_protocol", "host", "net", "config", "bounded"]),
-    ("replica", &["package", "engine", "resource", "host"]),
+    ("raft", &["atomic_file", "package", "engine"]),
+    ("host", &["atomic_file", "blocking", "package", "engine", "resource", "keeper_protocol", "config"]),
+    ("net", &["atomic_file", "blocking", "package", "engine", "raft", "config", "bounded"]),
+    (
+        "keeper",
+        &["atomic_file", "package", "engine", "resource", "keeper_protocol", "host", "net", "config", "bounded"],
+    ),
+    ("replica", &["atomic_file", "package", "engine", "resource", "host"]),
     ("api", &["blocking", "package", "engine", "raft", "net", "keeper_protocol"]),
     ("agent", &["package", "engine", "raft", "net", "resource", "keeper_protocol", "api"]),
     (
         "daemon",
         &[
+            "atomic_file",
             "blocking",
             "bounded",
             "package",
@@ -103,8 +108,24 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("lab", &["table", "package", "engine", "config", "host", "keeper", "api"]),
-    ("cli", &["table", "bounded", "package", "import", "engine", "config", "raft", "net", "api", "lab"]),
-    ("service", &["blocking", "bounded", "package", "engine", "config", "raft", "host", "net", "api", "daemon", "cli"]),
+    ("cli", &["atomic_file", "table", "bounded", "package", "import", "engine", "config", "raft", "net", "api", "lab"]),
+    (
+        "service",
+        &[
+            "atomic_file",
+            "blocking",
+            "bounded",
+            "package",
+            "engine",
+            "config",
+            "raft",
+            "host",
+            "net",
+            "api",
+            "daemon",
+            "cli",
+        ],
+    ),
     // Separate Cargo packages.
     ("crates", &[]),
 ];
