@@ -10,6 +10,7 @@ use super::platform::Platform;
 use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::{HostDiagnostics, NodeDiagnostics};
 use crate::engine::level::ProgramVersion;
+use crate::engine::marker::Marker;
 use crate::engine::redact::Redactor;
 use crate::engine::{Level, NodeId, State};
 use crate::package::{Package, PackageName};
@@ -96,7 +97,8 @@ impl<P: Platform> Agent<P> {
 fn redefined_at(state: &State, package: &PackageName) -> Option<String> {
     let events = || state.events.iter().filter(|event| event.package.as_ref() == Some(package));
     let defined = events().rev().find(|event| event.what == "defined")?;
-    let is_first = events().all(|event| event.index >= defined.index) && !defined.why.to_string().contains("replaces");
+    let is_first =
+        events().all(|event| event.index >= defined.index) && !Marker::Redefined.marks(&defined.why.to_string());
     let time = UNIX_EPOCH + Duration::from_millis(defined.wall.0);
     (!is_first).then(|| humantime::format_rfc3339_millis(time).to_string())
 }

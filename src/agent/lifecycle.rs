@@ -7,7 +7,7 @@ use openraft::AsyncRuntime;
 use super::ops::KeeperHost;
 use super::platform::Platform;
 use super::secrets::Secrets;
-use crate::engine::event::FORCED;
+use crate::engine::marker::Marker;
 use crate::engine::steering::route_metric;
 use crate::engine::{NodeId, State, VoterTime};
 use crate::package::kind::{Hold, Verb};
@@ -228,7 +228,7 @@ impl<P: Platform> KeeperHost<P> {
             return Err(owe(why));
         }
         let why = failure.or(killed.then(|| "leftover processes of the service ignored SIGTERM".to_owned()));
-        Ok(why.map(|why| format!("{FORCED}{why}")))
+        Ok(why.map(|why| format!("{}{why}", Marker::ForcedStop)))
     }
 
     fn inspector_for(&self, target: &Target) -> Option<&dyn Inspector> {

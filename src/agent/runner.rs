@@ -10,8 +10,8 @@ use super::parts::Part;
 use super::platform::Platform;
 use super::{check, devices, spawn};
 use crate::engine::command::{Command, ReleaseOutcome};
-use crate::engine::event::forced_stop;
 use crate::engine::everywhere::LocalReport;
+use crate::engine::marker::forced_stop;
 use crate::engine::supervisor::{
     Action, Course, Duty, Ended, Finding, Grounds, Input, Report, Settled, Supervisor, Turn,
 };

@@ -37,7 +37,7 @@ impl<P: Platform> KeeperHost<P> {
             }
             schedule.record(answer, self.platform.now());
         }
-        let finding = match schedule.problem().map(str::to_owned) {
+        let finding = match schedule.problem() {
             None => Finding::Well,
             Some(why) if schedule.must_take() => Finding::Gone { why },
             Some(why) => Finding::Ill { why },

@@ -7,6 +7,7 @@ pub mod kv;
 pub mod operations;
 pub mod overview;
 pub mod raft;
+pub(crate) mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -404,28 +404,27 @@ pub(super) async fn unconfigured(client: &Client, out: &Out, failed: Failed) -> 
 }
 
 fn join_step(status: Option<&Status>, node: Option<NodeId>) -> WaitStep {
-    let step = status.map_or("starting".to_owned(), |status| step_of(status, node.unwrap_or(status.local.node)));
-    let votes = step == FINAL_JOIN_STEP;
-    let waits = status.filter(|_| !votes).map(waits).unwrap_or_default();
-    (Some(format!("{step}{waits}")), votes)
+    match status.map_or(Some("starting"), |status| pending_step(status, node.unwrap_or(status.local.node))) {
+        Some(step) => (Some(format!("{step}{}", status.map(waits).unwrap_or_default())), false),
+        None => (Some("a voter with a lease".to_owned()), true),
+    }
 }
 
-const FINAL_JOIN_STEP: &str = "a voter with a lease";
-
-fn step_of(status: &Status, node: NodeId) -> String {
+/// The step that a joining node has reached, or `None` if the join is complete.
+fn pending_step(status: &Status, node: NodeId) -> Option<&'static str> {
     let Some(cluster) = &status.cluster else {
         let outside = status.local.node == NodeId::default();
-        return if outside { "not in a cluster yet" } else { "waiting for the cluster state" }.to_owned();
+        return Some(if outside { "not in a cluster yet" } else { "waiting for the cluster state" });
     };
     let changing = cluster.lease_sets_changing;
     let me = cluster.nodes.iter().find(|n| n.id == node);
     match me {
-        None => "waiting for the cluster state".to_owned(),
-        Some(me) if !me.voter => "a learner: copying the cluster state before it can vote".to_owned(),
-        Some(me) if !me.lease_voter => "a voter: not yet counted for lease renewals".to_owned(),
-        Some(_) if changing => "a voter: waiting for leases from the previous set of voters to expire".to_owned(),
-        Some(me) if me.session.is_none() => "a voter: registering its lease".to_owned(),
-        Some(_) => FINAL_JOIN_STEP.to_owned(),
+        None => Some("waiting for the cluster state"),
+        Some(me) if !me.voter => Some("a learner: copying the cluster state before it can vote"),
+        Some(me) if !me.lease_voter => Some("a voter: not yet counted for lease renewals"),
+        Some(_) if changing => Some("a voter: waiting for leases from the previous set of voters to expire"),
+        Some(me) if me.session.is_none() => Some("a voter: registering its lease"),
+        Some(_) => None,
     }
 }
 

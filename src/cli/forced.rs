@@ -7,7 +7,8 @@ use super::exit::Failed;
 use super::follow::{GoalStatus, follow_events};
 use super::print::Out;
 use crate::engine::LogIndex;
-use crate::engine::event::{Event, FORCED, forced_stop};
+use crate::engine::event::Event;
+use crate::engine::marker::{Marker, forced_stop};
 use crate::engine::view::PackageView;
 use crate::package::{NodeName, PackageName};
 
@@ -47,7 +48,7 @@ impl ForcedStops {
             {
                 seen = event.index;
                 let on = event.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-                out.warn(&format!("resource '{resource}' of '{package}'{on} was {FORCED}{why}"));
+                out.warn(&format!("resource '{resource}' of '{package}'{on} was {}{why}", Marker::ForcedStop));
                 let (package, node) = (package.clone(), event.node.clone());
                 self.0.push(ForcedStop { package, node, resource: resource.to_owned(), why: why.to_owned() });
             }

@@ -4,21 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::reason::Reason;
 use super::{LogIndex, WallMillis};
+use crate::engine::marker::forced_stop;
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
 /// Maximum number of events. Beyond it, the subject (a package or the cluster) with the most events loses its oldest.
 pub const LEDGER_MAX: usize = 1000;
 /// Maximum length of a string in the state; longer ones are truncated.
 pub const TEXT_MAX_BYTES: usize = 500;
-
-/// The prefix of a resource's detail after a forced stop. Reports of 0.2.0 use the same words.
-pub(crate) const FORCED: &str = "ended by force: ";
-
-/// The resource and the cause, if an owner's note reports a forced stop.
-pub(crate) fn forced_stop(note: &str) -> Option<(&str, &str)> {
-    let (resource, detail) = note.split_once(": ")?;
-    Some((resource, detail.strip_prefix(FORCED)?))
-}
 
 /// One record of the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
 use super::command::RESOURCES_MAX;
-use super::rollout::RESTARTING;
 use super::state::{PackageEntry, ResourceReport, ResourceState};
 use super::{NodeId, WallMillis};
+use crate::engine::marker::Marker;
 use crate::package::{Millis, On};
 
 /// The health of a package's every-node resources on one node.
@@ -79,7 +79,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
                 return Some("the every-node resources have not reported their status yet".to_owned());
             };
             let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
-            Some(match is_up && !report.resources.is_empty() && report.note != RESTARTING {
+            Some(match is_up && !report.resources.is_empty() && !Marker::PlannedRestart.marks(&report.note) {
                 true => "the every-node resources have only just started".to_owned(),
                 false => report.note.clone(),
             })

@@ -7,14 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
 use super::{Level, wording};
+use crate::engine::marker::Marker;
 use crate::package::NodeName;
 
 /// Maximum number of interfaces, and of addresses, stored per node.
 const KEPT_MAX: usize = 64;
 /// An interface is identified by its name or by its subnet, and an IPv6 subnet is the longest of those.
 const NAME_MAX_BYTES: usize = 43;
-/// Stored in the replicated state and compared by `apply`, so the wording must not change.
-const PING_UNANSWERED: &str = "does not answer pings";
 
 /// Interfaces that carry no traffic, with the reason: `eth1` → `has no link (cable or switch port)`.
 /// From level 3 on, it also has the addresses of `ping` that do not answer.
@@ -32,18 +31,20 @@ impl DeadInterfaces {
     /// Adds addresses that do not answer a ping.
     pub(crate) fn with_unanswered_pings(mut self, addresses: Vec<IpAddr>) -> Self {
         let room = KEPT_MAX.saturating_sub(self.0.len());
-        self.0.extend(addresses.iter().take(room).map(|address| (address.to_string(), PING_UNANSWERED.to_owned())));
+        self.0.extend(
+            addresses.iter().take(room).map(|address| (address.to_string(), Marker::PingUnanswered.to_string())),
+        );
         self
     }
 
     /// Whether an address does not answer a ping.
     pub(crate) fn is_ping_unanswered(&self, address: IpAddr) -> bool {
-        self.why(&address.to_string()) == Some(PING_UNANSWERED)
+        self.why(&address.to_string()).is_some_and(|why| Marker::PingUnanswered.marks(why))
     }
 
     /// Whether an interface is dead, and not only a ping unanswered.
     pub(crate) fn has_interface(&self) -> bool {
-        self.0.values().any(|why| why != PING_UNANSWERED)
+        self.0.values().any(|why| !Marker::PingUnanswered.marks(why))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -20,6 +20,7 @@
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
 //! - `backup`: the contents of a cluster backup, and the commands that restore them.
 //! - [`level`]: the feature level that all members support. `wording`: stored text that depends on it.
+//! - `marker`: facts that released formats carry as text. `backoff`: exponential backoff.
 //! - [`view`]: package status. [`notice`]: notifications. [`tuning`]: profile recommendations.
 //! - [`event`], [`reason`] and [`ledger`]: the event log. [`incident`]: failovers, switchovers and restarts derived from it.
 //! - [`codec`], [`message_pack`] and [`frame`]: encoding, decoding and framing for disk and network.
@@ -49,6 +50,7 @@ pub mod lease;
 pub mod ledger;
 pub mod level;
 pub mod maintenance;
+pub(crate) mod marker;
 pub mod message_pack;
 pub mod notice;
 pub mod occupancy;

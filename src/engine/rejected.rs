@@ -240,3 +240,18 @@ fn token_moved(package: &PackageName, current: Token, given: Token) -> String {
         "package '{package}' has fencing token {current}, not {given}: its ownership has changed; nothing was changed"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_refusals_keep_their_released_wording() {
+        assert!(Rejected::is_of_token(
+            "the join token is unknown or already used; make a new one with `pkgctl cluster token` on a member"
+        ));
+        assert!(Rejected::is_of_token(
+            "the join token has expired; make a new one with `pkgctl cluster token` on a member"
+        ));
+    }
+}

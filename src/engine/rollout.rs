@@ -14,9 +14,6 @@ use super::{LogIndex, NodeId, State};
 use crate::package::text::unchanged_prefix;
 use crate::package::{NodeName, On, Package, PackageName, ResourceName};
 
-/// The report of a supervisor whose resources are about to restart.
-pub(super) const RESTARTING: &str = "a planned restart is in progress";
-
 /// A package's latest update or restart. It is kept when it has ended, for its outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {

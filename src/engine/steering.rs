@@ -5,12 +5,8 @@ use std::time::Duration;
 use super::state::PackageEntry;
 use super::{SessionId, State, VoterTime};
 use crate::engine::backoff::Backoff;
+use crate::engine::marker::Marker;
 use crate::package::{Finding, Package, PackageName};
-
-/// Begins the detail of a resource whose provider is not known to send traffic to the owner.
-pub(crate) const UNCONFIRMED: &str = "the provider has not confirmed that it sends traffic to this node";
-/// Replaces that prefix if the provider confirmed earlier but has stopped responding.
-pub(crate) const UNANSWERED: &str = "cannot query the provider";
 
 /// Some routers compare MEDs as signed numbers.
 const METRIC_MAX: u32 = i32::MAX.unsigned_abs();
@@ -57,7 +53,7 @@ pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<Finding
 /// Why clients may not reach the owner through a provider's network, according to the owner's report.
 pub(super) fn unconfirmed(entry: &PackageEntry) -> Option<&str> {
     let resources = entry.report.iter().flat_map(|report| &report.resources);
-    resources.map(|resource| resource.detail.as_str()).find(|detail| detail.starts_with(UNCONFIRMED))
+    resources.map(|resource| resource.detail.as_str()).find(|detail| Marker::ProviderUnconfirmed.marks(detail))
 }
 
 /// Where a provider sends the traffic.
@@ -79,7 +75,7 @@ pub(crate) struct Schedule {
     is_taken: bool,
     is_confirmed: bool,
     newest_session: Option<SessionId>,
-    problem: Option<String>,
+    problem: Option<(Marker, String)>,
 }
 
 impl Schedule {
@@ -110,22 +106,24 @@ impl Schedule {
             }
             Destination::Elsewhere => {
                 (self.is_taken, self.is_confirmed, self.interval) = (false, false, Duration::ZERO);
-                format!("{UNCONFIRMED}: it reports another destination")
+                (Marker::ProviderUnconfirmed, "it reports another destination".to_owned())
             }
             // The first error is kept, because a request ID in each new one would add a log entry per call.
             Destination::Unknown(_)
-                if let Some(known) = self.problem.take_if(|known| known.starts_with(UNANSWERED)) =>
+                if let Some(known) = self.problem.take_if(|(kind, _)| *kind == Marker::ProviderUnanswered) =>
             {
                 known
             }
-            Destination::Unknown(why) => format!("{}: {why}", if self.is_confirmed { UNANSWERED } else { UNCONFIRMED }),
+            Destination::Unknown(why) => {
+                (if self.is_confirmed { Marker::ProviderUnanswered } else { Marker::ProviderUnconfirmed }, why)
+            }
         };
         self.due = Some(now + BACKOFF.nth(self.failures));
         (self.failures, self.problem) = (self.failures.saturating_add(1), Some(problem));
     }
 
-    pub(crate) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.as_ref().map(|(kind, why)| format!("{kind}: {why}"))
     }
 }
 
@@ -160,7 +158,7 @@ mod tests {
     fn an_outage_backs_off_and_only_another_destination_repeats_the_takeover() {
         let (mut schedule, throttled) = (Schedule::default(), Destination::Unknown("throttled".to_owned()));
         calls(&mut schedule, 1, 0, 1, &throttled);
-        assert!(schedule.must_take() && schedule.problem().unwrap().starts_with(UNCONFIRMED));
+        assert!(schedule.must_take() && Marker::ProviderUnconfirmed.marks(&schedule.problem().unwrap()));
         schedule.record_take();
         calls(&mut schedule, 1, 1, 9, &Destination::Here);
         assert_eq!(schedule.problem(), None);
@@ -168,6 +166,6 @@ mod tests {
         assert_eq!(calls(&mut schedule, 1, 100, 3600, &throttled), 120);
         assert_eq!((schedule.must_take(), schedule.problem()), (false, Some("cannot query the provider: throttled")));
         calls(&mut schedule, 1, 4000, 1, &Destination::Elsewhere);
-        assert!(schedule.must_take() && schedule.problem().unwrap().starts_with(UNCONFIRMED));
+        assert!(schedule.must_take() && Marker::ProviderUnconfirmed.marks(&schedule.problem().unwrap()));
     }
 }

@@ -176,8 +176,8 @@ impl FenceDraft {
     }
 
     /// None for a node's first device.
-    pub(crate) fn level(&self) -> Option<&str> {
-        self.options.first()?.strip_prefix(LEVEL_COMMENT)
+    pub(crate) fn level(&self) -> Option<usize> {
+        self.options.first()?.strip_prefix(LEVEL_COMMENT)?.parse().ok()
     }
 }
 

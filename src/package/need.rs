@@ -250,4 +250,12 @@ check = { command = ["/usr/bin/ready"] }
         ];
         assert_eq!(things, expected.map(|(resource, key, thing)| (resource.to_owned(), key, thing)));
     }
+
+    #[test]
+    fn severity_and_image_ids_keep_their_released_encoding() {
+        let warning = Finding::warning("web".parse().unwrap(), "image", "old", "");
+        assert_eq!((warning.what.as_str(), warning.is_warning(), warning.image_id()), ("warning: old", true, None));
+        let image = Finding { what: "image ID: 1a".to_owned(), ..warning };
+        assert_eq!((image.is_warning(), image.image_id()), (false, Some("1a")));
+    }
 }

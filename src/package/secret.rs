@@ -225,4 +225,10 @@ mod tests {
             assert!(problems.count() == 1 && problems.to_string().contains(expected), "{environment}: {problems}");
         }
     }
+
+    #[test]
+    fn a_file_reference_keeps_its_released_encoding() {
+        assert_eq!(variables::encode(Secret::File { file: "/a".to_owned() }), "\0/a");
+        assert_eq!(["\0/a", "/a"].map(variables::file), [Some("/a"), None]);
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Host, ProgramSpec, Target, Trouble};
 use crate::engine::Token;
-use crate::engine::event::FORCED;
+use crate::engine::marker::Marker;
 use crate::package::{Millis, ProgramResource};
 
 /// The default `PATH`, which the resource's definition can override.
@@ -73,7 +73,11 @@ pub(super) async fn terminate<H: Host>(
     if host.stop_gracefully(target.place(), signal, grace).await? {
         return Ok(String::new());
     }
-    Ok(format!("{FORCED}processes were still running after stop_timeout ({})", target.resource.stop_timeout))
+    Ok(format!(
+        "{}processes were still running after stop_timeout ({})",
+        Marker::ForcedStop,
+        target.resource.stop_timeout
+    ))
 }
 
 pub(super) fn environment(target: &Target, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {

@@ -2,6 +2,7 @@
 //! depends on it (`keeper::unit`).
 
 use super::{Host, ProgramSpec, Target, Trouble, program};
+use crate::engine::marker::Marker;
 use crate::package::{Millis, SystemdResource};
 
 const SIGKILL: i32 = 9;
@@ -54,7 +55,7 @@ pub async fn stop<H: Host>(host: &H, target: &Target, service: &SystemdResource)
         Ok(()) => Ok(String::new()),
         Err(trouble) => {
             host.unit_down(service.unit.clone(), FORCED_WITHIN).await?;
-            Ok(format!("ended by force: {trouble}"))
+            Ok(format!("{}{trouble}", Marker::ForcedStop))
         }
     }
 }
@@ -62,4 +63,15 @@ pub async fn stop<H: Host>(host: &H, target: &Target, service: &SystemdResource)
 fn anchor<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> ProgramSpec {
     let words = ["/proc/self/exe".to_owned(), "anchor".to_owned(), service.unit.clone()];
     program::as_root(host, target, words.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_unit_is_recognized_in_the_released_error_text() {
+        let errors = ["the unit is inactive (exited)", "the unit is failed (killed)", "the unit is deactivating"];
+        assert_eq!(errors.map(is_stopped), [true, true, false]);
+    }
 }

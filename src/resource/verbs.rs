@@ -5,7 +5,7 @@ use super::check::Unwell;
 use super::instance::Instance;
 use super::{Host, ProgramSpec, Ran, Target, Trouble, program};
 use crate::engine::SessionId;
-use crate::engine::event::FORCED;
+use crate::engine::marker::Marker;
 use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::secret::variables;
@@ -73,7 +73,7 @@ pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Resu
     let detail = program::terminate(host, target, SIGTERM, Millis::from(rest).max(GRACE_MIN)).await?;
     Ok(match stopped {
         // The stop command failed, so the processes were terminated by signal.
-        Err(Trouble::Failed(why)) => format!("{FORCED}{why}"),
+        Err(Trouble::Failed(why)) => format!("{}{why}", Marker::ForcedStop),
         // A refusal means that the resource was not up, or was killed with the lease.
         Ok(_) | Err(Trouble::Refused(_)) => detail,
     })

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::api::local::Local;
+use crate::api::types::warning::WarningKind::NoStandby;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::occupancy::Occupancy;
 use crate::engine::placement::{Obstacle, Placement, place_among};
@@ -138,11 +139,11 @@ fn without_standby(state: &State, local: &Local) -> Option<String> {
                 Some(ruled) => format!("; `pkgctl run {name} --node {}` makes {0} a standby", ruled.name),
                 None => String::new(),
             };
-            Some(format!("'{name}' has no standby: {}{remedy}", placement.reasons()))
+            Some(format!("'{name}' has {NoStandby}: {}{remedy}", placement.reasons()))
         }
         [(first, _), ..] => {
             let names = name_list(all.iter().map(|(name, _)| *name));
-            Some(format!("{} packages have no standby: {names}; see `pkgctl status {first}`", all.len()))
+            Some(format!("{} packages have {NoStandby}: {names}; see `pkgctl status {first}`", all.len()))
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::keep_running::{KeepRunning, StatusJson};
+use crate::api::types::warning::WarningKind::{Drained, Maintenance, NoLeader, NoTolerance, VotersDown};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
 use crate::engine::dependencies::lack;
 use crate::engine::lease::majority;
@@ -226,13 +227,6 @@ fn answering(cluster: &Cluster, leader: &RaftStatus) -> BTreeSet<NodeId> {
     heard.chain(leader.leader.map(|(id, _)| id)).collect()
 }
 
-const TWO_VOTERS: &str = "two voters: the cluster cannot tolerate a failure, because losing either node stops the other; add a third node \
-     or a witness, a vote-only node that can be small and remote (run `pkgctl cluster token` here, then `pkgctl \
-     cluster join TOKEN --witness` on the witness)";
-
-const ONE_AND_A_WITNESS: &str =
-    "one node and a witness: the cluster cannot tolerate a failure; add a second node with `pkgctl cluster join`";
-
 /// Warnings about reduced fault tolerance.
 fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let voters = state.raft_voters.len();
@@ -240,12 +234,14 @@ fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<
     let mut all = Vec::new();
     match voters {
         0 | 1 => all.push(
-            "one voter: the cluster cannot tolerate a failure; add two nodes with `pkgctl cluster join`".to_owned(),
+            format!("one voter: the cluster {NoTolerance}; add two nodes with `pkgctl cluster join`"),
         ),
         2 if state.raft_voters.iter().any(|id| state.nodes.get(id).is_some_and(|node| node.witness)) => {
-            all.push(ONE_AND_A_WITNESS.to_owned());
+            all.push(format!("one node and a witness: the cluster {NoTolerance}; add a second node with `pkgctl cluster join`"));
         }
-        2 => all.push(TWO_VOTERS.to_owned()),
+        2 => all.push(format!("two voters: the cluster {NoTolerance}, because losing either node stops the other; add a third node \
+             or a witness, a vote-only node that can be small and remote (run `pkgctl cluster token` here, then `pkgctl \
+             cluster join TOKEN --witness` on the witness)")),
         _ => {}
     }
     if absent.is_empty() {
@@ -270,21 +266,21 @@ fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<
     let tolerance = Tolerance::of(state, live_voters(state, local));
     all.push(match (tolerance.has_quorum(), tolerance.failures()) {
         (false, _) if tolerance.lacks_only_lease_quorum() => format!(
-            "voters down: {down}. No package can fail over, because an unfinished change of voters needs a majority of \
+            "{VotersDown} {down}. No package can fail over, because an unfinished change of voters needs a majority of \
              both the old and the new voters. Bring {} back; if that is impossible, see docs/guides/standalone.md",
             names(state, &absent)
         ),
         (false, _) if state.coverage.is_on() => {
-            format!("voters down: {down}. Quorum is lost ({left} of {voters} up): no changes are possible")
+            format!("{VotersDown} {down}. Quorum is lost ({left} of {voters} up): no changes are possible")
         }
         (false, _) => format!(
-            "voters down: {down}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
+            "{VotersDown} {down}. Quorum is lost ({left} of {voters} up): no changes are possible, and packages stop \
              when their leases expire"
         ),
         (true, 0) if !state.coverage.is_on() => {
-            format!("voters down: {down}. One more failure will stop the cluster and its packages")
+            format!("{VotersDown} {down}. One more failure will stop the cluster and its packages")
         }
-        (true, _) => format!("voters down: {down}"),
+        (true, _) => format!("{VotersDown} {down}"),
     });
     let waiting = state.nodes.keys().any(|id| !state.raft_voters.contains(id) && !state.leaving.contains(id));
     if waiting {
@@ -357,7 +353,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
         let (name, Directive { by, since, until }) = (state.name_of(*id), drained);
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{name} was drained by {by} at {}{until}: no packages are assigned to it (undo with `pkgctl node undrain \
+            "{name} {Drained} {by} at {}{until}: no packages are assigned to it (undo with `pkgctl node undrain \
              {name}`)",
             at(*since)
         )
@@ -365,7 +361,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     all.extend(state.worked_on().into_iter().map(|(scope, Directive { by, since, until })| {
         let until = until.map(|until| format!(" until {}", at(until))).unwrap_or_default();
         format!(
-            "{scope} is in maintenance, set by {by} at {}{until}: nothing is started, stopped or moved (end \
+            "{scope} {Maintenance}, set by {by} at {}{until}: nothing is started, stopped or moved (end \
              maintenance with `pkgctl maintenance off {}`)",
             at(*since),
             scope.arguments()
@@ -378,11 +374,10 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
         );
     }
     if raft.leader.is_none() && !state.coverage.is_on() {
-        all.push(
-            "no leader is known to this node: changes are blocked, but packages keep running while a majority of \
+        all.push(format!(
+            "{NoLeader} known to this node: changes are blocked, but packages keep running while a majority of \
              keepers is reachable"
-                .to_owned(),
-        );
+        ));
     }
     let is_witness = state.nodes.get(&local.node).is_some_and(|node| node.witness);
     if local.scheduling.as_deref() == Some("best-effort") && !is_witness {

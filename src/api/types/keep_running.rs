@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::warning::WarningKind::FailoverOff;
 use super::{ClusterStatus, Status};
 use crate::engine::{LogIndex, State};
 use crate::package::NodeName;
-
-/// The start of the warning that `status` shows while any package cannot fail over because of the mode.
-const FAILOVER_OFF: &str = "failover is off";
 
 /// `GET /v1/maintenance/keep-running`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,14 +52,7 @@ impl KeepRunning {
                 )
             }
         };
-        Some(format!("{FAILOVER_OFF}{text}"))
-    }
-}
-
-impl ClusterStatus {
-    /// Whether `--keep-running` prevents any package from failing over.
-    pub(crate) fn is_failover_off(&self) -> bool {
-        self.warnings.iter().any(|warning| warning.starts_with(FAILOVER_OFF))
+        Some(format!("{FailoverOff}{text}"))
     }
 }
 

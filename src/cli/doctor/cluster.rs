@@ -2,11 +2,8 @@
 
 use super::survey::Survey;
 use super::{Finding, Severity, list};
+use crate::api::types::warning::WarningKind;
 use crate::cli::print::{count, when};
-
-/// Parts of the warnings of `pkgctl status` for which `doctor` has its own findings.
-const COVERED_WARNINGS: [&str; 6] =
-    ["voters down:", "cannot tolerate a failure", "no standby", "was drained by", "is in maintenance", "no leader is"];
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = survey.gaps.clone();
@@ -33,8 +30,23 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
         let message = "failover is off after `pkgctl maintenance on --all --keep-running`".to_owned();
         findings.push(Finding::problem("maintenance", message, "run `pkgctl maintenance off --all`".to_owned()));
     }
-    let other = survey.cluster.warnings.iter().filter(|text| !COVERED_WARNINGS.iter().any(|part| text.contains(part)));
-    let (conflicts, other): (Vec<_>, Vec<_>) = other.partition(|text| text.starts_with("address conflict"));
+    let mut conflicts = Vec::new();
+    let mut other = Vec::new();
+    for warning in &survey.cluster.warnings {
+        match WarningKind::of(warning) {
+            Some(WarningKind::AddressConflict) => conflicts.push(warning),
+            Some(WarningKind::FailoverOff) | None => other.push(warning),
+            // `doctor` has its own findings for these.
+            Some(
+                WarningKind::VotersDown
+                | WarningKind::NoTolerance
+                | WarningKind::NoStandby
+                | WarningKind::Drained
+                | WarningKind::Maintenance
+                | WarningKind::NoLeader,
+            ) => {}
+        }
+    }
     findings.extend(conflicts.into_iter().map(|warning| {
         let remedy =
             "stop the other service that adds the address, such as keepalived; until then a failover cannot start \

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::survey::{Survey, active};
 use super::{Finding, list};
+use crate::engine::marker::Marker;
 use crate::engine::replication::{ReplicaStatus, ReplicaView, Warning};
-use crate::engine::steering::UNANSWERED;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::kind::Guarantee;
 
@@ -157,7 +157,7 @@ fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
 
 /// Providers whose API has stopped answering. Clients are still served, but would not follow a failover.
 fn providers(view: &PackageView) -> impl Iterator<Item = Finding> {
-    view.resources.iter().filter(|one| one.detail.starts_with(UNANSWERED)).map(|one| {
+    view.resources.iter().filter(|one| Marker::ProviderUnanswered.marks(&one.detail)).map(|one| {
         let message = format!("traffic for '{}' might not follow a failover: {}", view.name, one.detail);
         Finding::problem("package", message, "check the cloud provider's status, the credentials and the rate limits")
     })

@@ -90,17 +90,16 @@ fn warnings(screen: &Screen) -> Vec<Line<'_>> {
 fn nodes_line(screen: &Screen) -> Line<'_> {
     let Some(cluster) = &screen.overview.cluster else { return Line::default() };
     let one = |node: &NodeStatus| {
-        let state = if node.session.is_none() {
-            "down"
+        let (state, colour) = if node.session.is_none() {
+            ("down", Color::Red)
         } else if node.silent {
-            "unresponsive"
+            ("unresponsive", Color::Red)
         } else if node.leaving || node.ending {
-            "leaving"
+            ("leaving", Color::Red)
         } else {
-            "up"
+            ("up", Color::Green)
         };
         let leads = if cluster.leader.as_ref() == Some(&node.name) { "*" } else { "" };
-        let colour = if state == "up" { Color::Green } else { Color::Red };
         let has = if node.witness { "witness".to_owned() } else { node.owns.len().to_string() };
         let text = format!("{}{leads} {state}, {has}  ", node.name);
         Span::styled(text, coloured(colour))

@@ -3,7 +3,8 @@
 
 use super::step::{NewEvent, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
-use crate::engine::event::{ResourceStep, forced_stop};
+use crate::engine::event::ResourceStep;
+use crate::engine::marker::forced_stop;
 use crate::engine::occupancy::Load;
 use crate::engine::reason::Reason;
 use crate::engine::retry::Failures;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::contradiction::contradictions;
 use super::step::{NewEvent, Step, listed};
 use crate::engine::command::{PACKAGES_MAX, StopScope};
+use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::steering;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, Token, wording};
@@ -42,7 +43,7 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
     let revision = step.index;
     let nodes = listed(&definition.nodes);
     let why = match before {
-        Some(before) => format!("the definition replaces revision {before}; nodes {nodes}"),
+        Some(before) => format!("{} {before}; nodes {nodes}", Marker::Redefined),
         None => format!("defined with {} resources on {nodes}; halted until `run`", definition.resources.len()),
     };
     let defined = step.cause(&why);

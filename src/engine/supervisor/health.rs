@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::progress::MAINTENANCE_NOTE;
 use super::{Action, Duty, Phase, ResourceState, Slot, Supervisor, Work};
 use crate::engine::backoff::Backoff;
-use crate::engine::steering::UNCONFIRMED;
+use crate::engine::marker::Marker;
 use crate::engine::{Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::{Millis, ResourceName};
@@ -120,7 +120,9 @@ impl Slot {
             format!(
                 "{}: {}",
                 self.resource.name,
-                self.health.last_error.get_or_insert_with(|| format!("{UNCONFIRMED}: the command has not finished"))
+                self.health
+                    .last_error
+                    .get_or_insert_with(|| format!("{}: the command has not finished", Marker::ProviderUnconfirmed))
             )
         })
     }

@@ -9,7 +9,7 @@ use super::{
     Supervisor, Work,
 };
 use crate::engine::command::ReleaseOutcome;
-use crate::engine::rollout::RESTARTING;
+use crate::engine::marker::Marker;
 use crate::engine::state::{Phase, ResourceState};
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
@@ -234,7 +234,7 @@ impl Supervisor {
         if slot.resource.is_replicated() && slot.resource.on.is_owner() && ended.is_well {
             (work.phase, work.is_up_reported) = (Phase::Starting, false);
             slot.detail = "waiting for the copy to restart".to_owned();
-            return self.reports.push(work.report(RESTARTING.to_owned()));
+            return self.reports.push(work.report(Marker::PlannedRestart.to_string()));
         }
         // Another start would end in the same way. An update is undone at the first exit.
         if (work.phase == Phase::Starting && ended.is_in_background()) || work.update.is_starting() {

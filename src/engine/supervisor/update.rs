@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{Action, Report, Slot, Supervisor, Work};
-use crate::engine::rollout::{RESTARTING, Stage, Wait};
+use crate::engine::marker::Marker;
+use crate::engine::rollout::{Stage, Wait};
 use crate::engine::state::{Phase, ResourceState};
 use crate::engine::{LogIndex, VoterTime};
 use crate::package::text::{same_resources, unchanged_prefix};
@@ -141,7 +142,7 @@ impl Work {
         // This report makes dependent packages stop, and moves the package away from an every-node resource.
         if interrupts && (self.update.since.is_none() || self.phase == Phase::Running) {
             self.phase = Phase::Starting;
-            reports.push(self.report(RESTARTING.to_owned()));
+            reports.push(self.report(Marker::PlannedRestart.to_string()));
         }
         let deadline = *self.update.since.get_or_insert(now) + SWITCHOVER_WITHIN;
         match wait {

@@ -37,8 +37,8 @@ impl Services {
             ("ExecStart", Variant::from(vec![("/bin/true", vec!["true"], false)])),
         ];
         match bus.manager.start_transient_unit(&name, "fail", &properties, &[]).await {
-            Err(error) if !error.to_string().contains("UnitExists") => Err(systemd_error(error)),
-            _ => Ok(()),
+            Err(zbus::Error::MethodError(name, ..)) if name.as_str() == "org.freedesktop.systemd1.UnitExists" => Ok(()),
+            result => result.map(drop).map_err(systemd_error),
         }
     }
 }

@@ -210,3 +210,14 @@ pub(super) async fn prove(
         ToCaller::Challenge { .. } | ToCaller::Token { .. } | ToCaller::Busy {} | ToCaller::Joined(_) => out_of_turn(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_refusal_of_a_node_without_a_cluster_is_recognized() {
+        let error = refused(([127, 0, 0, 1], 1).into(), "that node is in no cluster itself".to_owned());
+        assert!(matches!(error, IntroductionError::InNoCluster { .. }));
+    }
+}

@@ -1,0 +1,79 @@
+//! Decodes the facts that released formats carry only as text.
+//!
+//! Members of other releases write and read these texts, and `apply` depends on some of them, so they must never be
+//! reworded. A new fact gets its own field instead.
+
+use std::fmt;
+
+/// A fact that is identified by the start of a stored text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marker {
+    /// In a resource's detail: the stop was not graceful. The cause follows.
+    ForcedStop,
+    /// In a resource's detail: the cloud provider is not known to send traffic to the owner.
+    ProviderUnconfirmed,
+    /// In a resource's detail: the provider confirmed the owner earlier, and has not answered since.
+    ProviderUnanswered,
+    /// In a node's interface report: the entry is a `ping` target and not an interface.
+    PingUnanswered,
+    /// In a report's note: the resources are restarting on request or for an update.
+    PlannedRestart,
+    /// In the reason of a `defined` event: the package existed before.
+    Redefined,
+}
+
+impl Marker {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::ForcedStop => "ended by force: ",
+            Self::ProviderUnconfirmed => "the provider has not confirmed that it sends traffic to this node",
+            Self::ProviderUnanswered => "cannot query the provider",
+            Self::PingUnanswered => "does not answer pings",
+            Self::PlannedRestart => "a planned restart is in progress",
+            Self::Redefined => "the definition replaces revision",
+        }
+    }
+
+    /// Whether the text carries this marker.
+    pub(crate) fn marks(self, text: &str) -> bool {
+        match self {
+            Self::PingUnanswered | Self::PlannedRestart => text == self.text(),
+            Self::ForcedStop | Self::ProviderUnconfirmed | Self::ProviderUnanswered | Self::Redefined => {
+                text.starts_with(self.text())
+            }
+        }
+    }
+}
+
+impl fmt::Display for Marker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text())
+    }
+}
+
+/// The resource and the cause, if an owner's note reports a forced stop.
+pub(crate) fn forced_stop(note: &str) -> Option<(&str, &str)> {
+    let (resource, detail) = note.split_once(": ")?;
+    Some((resource, detail.strip_prefix(Marker::ForcedStop.text())?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_texts_are_unchanged() {
+        for (marker, text) in [
+            (Marker::ForcedStop, "ended by force: "),
+            (Marker::ProviderUnconfirmed, "the provider has not confirmed that it sends traffic to this node"),
+            (Marker::ProviderUnanswered, "cannot query the provider"),
+            (Marker::PingUnanswered, "does not answer pings"),
+            (Marker::PlannedRestart, "a planned restart is in progress"),
+            (Marker::Redefined, "the definition replaces revision"),
+        ] {
+            assert_eq!(marker.to_string(), text);
+            assert!(marker.marks(text) && !marker.marks(&format!("the program printed {text}")));
+        }
+        assert_eq!(forced_stop("db: ended by force: timed out"), Some(("db", "timed out")));
+    }
+}
