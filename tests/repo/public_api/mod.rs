@@ -2,6 +2,7 @@
 
 #![allow(deprecated, unused_imports, reason = "the imports are the test")]
 
+mod command_lines;
 mod v0_1_0;
 mod v0_2_0;
 
