@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::agent::compat::in_ask::*;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::{LogPart, LogWindow};
 use crate::engine::fence::FenceAction;
@@ -91,7 +92,3 @@ pub enum AgentResponse {
         why: String,
     },
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{AgentRequest as Question, AgentResponse as Answer};

@@ -24,6 +24,7 @@
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
 pub mod ask;
+mod compat;
 pub mod platform;
 
 mod backend;

@@ -10,6 +10,7 @@ use super::local::Local;
 use super::types::diagnostics::NodeDiagnostics;
 use super::types::operations::Namespace;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
+pub use crate::api::compat::in_backend::*;
 use crate::engine::event::Event;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
@@ -187,7 +188,3 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The log file of a package on this node.
     fn log_file(&self, package: &PackageName) -> PathBuf;
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{Backend as Door, BackendError as DoorError};

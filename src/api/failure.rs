@@ -7,6 +7,7 @@ use axum::response::{IntoResponse, Response};
 use super::backend::BackendError;
 use super::types::Failure;
 use super::types::kv::KvFound;
+pub use crate::api::compat::in_failure::*;
 use crate::engine::Rejected;
 
 /// An error response.
@@ -115,7 +116,3 @@ impl From<Rejected> for ApiError {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use ApiError as Refusal;

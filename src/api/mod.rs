@@ -8,12 +8,11 @@
 //! `openapi.json` is maintained manually. Tests compare it with the routes and with a live node.
 
 pub mod backend;
+mod compat;
 pub mod failure;
 pub mod figures;
 pub mod local;
 pub mod routes;
 pub mod types;
 
-#[doc(hidden)]
-#[deprecated]
-pub use backend as door;
+pub use crate::api::compat::in_api::*;

@@ -8,6 +8,7 @@ use super::client::Client;
 use super::exit::Failed;
 use super::reach::{Endpoints, Selection, endpoint};
 use super::{drill, fence, first_boot, history, import, kv, maintenance, notify, plan, raft, serve, tune, ui, witness};
+pub use crate::cli::compat::in_args::*;
 use crate::config::Places;
 
 pub use super::agent::AgentArgs;
@@ -262,17 +263,6 @@ pub enum VerbArgs {
     /// Run this node's agent (used by pkgctl-agent.service)
     Agent(AgentArgs),
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{
-    AgentArgs as Agent, ClusterArgs as Cluster, FenceArgs as Fence, FenceSetArgs as FenceSet, NodeArgs as Node,
-    RunArgs as Run, StatusArgs as Status, VerbArgs as Verb,
-};
-
-#[doc(hidden)]
-#[deprecated]
-pub use super::operators::{ClusterClient, ClusterRevoke};
 
 #[cfg(test)]
 mod tests {

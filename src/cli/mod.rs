@@ -5,6 +5,7 @@
 
 pub mod alias;
 pub mod args;
+mod compat;
 pub mod exit;
 pub mod introduction;
 pub mod kv;

@@ -13,6 +13,7 @@ use nix::unistd::{AccessFlags, access};
 
 use super::exit::Failed;
 use crate::bounded;
+pub use crate::cli::compat::in_reach::*;
 use crate::config::{FILE_LIMIT, PORT_DEFAULT, Places};
 use crate::net::identity::{Credentials, IdentityDir, PEM_LIMIT};
 use crate::package::Problems;
@@ -219,10 +220,6 @@ pub fn endpoint(given: &str) -> Result<String, String> {
         _ => Err(format!("'{}' is not a valid member address; expected HOST or HOST:PORT", given.escape_debug())),
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use Endpoints as Reach;
 
 #[cfg(test)]
 mod tests {

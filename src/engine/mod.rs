@@ -19,7 +19,7 @@
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
 //! - `backup`: the contents of a cluster backup, and the commands that restore them.
-//! - [`level`]: the feature level that all members support. `wording`: stored text that depends on it.
+//! - [`level`]: the feature level that all members support. `compat`: old names, and stored text that depends on the level.
 //! - `marker`: facts that released formats carry as text. `backoff`: exponential backoff.
 //! - [`view`]: package status. [`notice`]: notifications. [`tuning`]: profile recommendations.
 //! - [`event`], [`reason`] and [`ledger`]: the event log. [`incident`]: failovers, switchovers and restarts derived from it.
@@ -33,6 +33,7 @@ pub(crate) mod batch;
 pub mod check;
 pub mod codec;
 pub mod command;
+mod compat;
 pub(crate) mod containment;
 pub mod dependencies;
 pub mod event;
@@ -76,17 +77,14 @@ pub mod time;
 pub(crate) mod tolerance;
 pub mod tuning;
 pub mod view;
-mod wording;
 
+pub use crate::engine::compat::in_engine::*;
 pub use apply::{Applied, apply, apply_blank, apply_membership};
 pub use command::{Command, Reply};
+use compat::wording;
 pub use ids::{ClusterId, FOUNDER, Incarnation, LogIndex, NodeId, Nonce, SessionId, SetId, Token};
 pub use level::Level;
 pub use profile::Profile;
 pub use rejected::Rejected;
 pub use state::State;
 pub use time::{BootTime, HolderTime, VoterTime, WallMillis};
-
-#[doc(hidden)]
-#[deprecated]
-pub use standalone as fallback;

@@ -17,6 +17,7 @@ use super::event::Event;
 use super::fence::{FenceAction, Fencing};
 use super::state::{Cause, Cluster, DatagramKey, Node, State};
 use super::{ClusterId, LogIndex, NodeId, WallMillis, wording};
+pub use crate::engine::compat::in_standalone::*;
 use crate::package::NodeName;
 
 /// How far the new cluster's log starts beyond the last known index of the old one. The gap exceeds the entries, and so
@@ -68,13 +69,6 @@ impl Standalone {
         self.unconfirmed().map(|(_, former)| former.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether every node that might be active in the old cluster is confirmed off.
-    #[doc(hidden)]
-    #[deprecated(note = "use `wait().is_none()`")]
-    pub fn is_confirmed(&self) -> bool {
-        self.unlisted.is_some() && self.unconfirmed().next().is_none()
-    }
-
     /// Describes the confirmations that are still required before packages can be assigned, if any.
     pub fn wait(&self) -> Option<String> {
         let names = self.unconfirmed_names();
@@ -95,12 +89,6 @@ impl Standalone {
 }
 
 impl State {
-    #[doc(hidden)]
-    #[deprecated(note = "use `standalone_wait`")]
-    pub fn fallback_wait(&self) -> Option<String> {
-        self.standalone_wait()
-    }
-
     /// Why no package may be assigned yet after force-standalone (rule 19).
     pub fn standalone_wait(&self) -> Option<String> {
         self.standalone.as_ref().and_then(Standalone::wait)
@@ -268,9 +256,3 @@ impl ClusterId {
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{
-    Confirmation as Word, Standalone as Fallback, go_standalone as go_alone, may_go_standalone as may_go_alone,
-};

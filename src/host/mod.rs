@@ -31,6 +31,7 @@ pub mod arp;
 pub(crate) mod arp_watch;
 pub mod block;
 pub mod clock;
+mod compat;
 pub(crate) mod containment;
 pub mod fence_agent;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getppid};
 
 use super::procfs::StatLine;
+pub use crate::host::compat::in_process::*;
 
 /// The number of kernel signals, and of bits in a signal set.
 const SIGNALS: usize = 64;
@@ -279,7 +280,3 @@ fn close_range(first: i32, flags: libc::c_uint) -> Result<(), Errno> {
     // SAFETY: the call takes no pointers, and the caller guarantees that the descriptors may be closed.
     Errno::result(unsafe { libc::syscall(libc::SYS_close_range, first, libc::c_uint::MAX, flags) }).map(drop)
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use ProcessExit as Ended;

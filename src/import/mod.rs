@@ -4,6 +4,7 @@
 //! - `keepalived`, `pacemaker`, `serviceguard`: one translator per source format.
 
 mod command;
+mod compat;
 mod draft;
 mod keepalived;
 mod pacemaker;
@@ -12,6 +13,7 @@ mod secrets;
 mod serviceguard;
 
 pub use self::draft::{Draft, FenceDraft, ImportOutcome, Imported, Note};
+pub use crate::import::compat::in_import::*;
 use crate::package::NodeName;
 
 /// How deeply blocks, elements and variables may nest.
@@ -145,7 +147,3 @@ fn format_of(text: &str) -> Option<Format> {
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated]
-pub use ImportOptions as Wishes;

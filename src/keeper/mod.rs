@@ -13,6 +13,7 @@
 //!
 //! The messages exchanged with the agent are defined in `keeper_protocol`.
 
+mod compat;
 pub mod core;
 pub mod daemon;
 pub mod fork_server;
@@ -22,6 +23,4 @@ pub mod leash;
 pub mod storage;
 pub mod unit;
 
-#[doc(hidden)]
-#[deprecated]
-pub use crate::keeper_protocol::{self as protocol, link};
+pub use crate::keeper::compat::in_keeper::*;

@@ -4,6 +4,7 @@
 //! its full state ([`Welcome`]) and the agent adopts it. A keeper supports [`OLDEST_VERSION`] to [`VERSION`]. Older
 //! peers omit the fields marked `serde(default)`.
 
+mod compat;
 pub mod link;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use crate::engine::lease::Learn;
 use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::state::{DatagramKey, Watchdog};
 use crate::engine::{ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
+pub use crate::keeper_protocol::compat::in_keeper_protocol::*;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 pub use crate::resource::port::AddressStep;
@@ -392,10 +394,6 @@ pub enum OperationOutcome {
         why: String,
     },
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use OperationOutcome as Outcome;
 
 #[cfg(test)]
 mod tests {

@@ -32,6 +32,7 @@
 
 mod beats;
 mod bridge;
+mod compat;
 mod crowd;
 mod cut;
 mod database;
@@ -61,6 +62,7 @@ mod userns;
 pub mod verdict;
 mod writer;
 
+pub use crate::lab::compat::in_lab::*;
 pub use beats::{Life, read_lives};
 pub use crowd::{Crowd, Roll};
 pub use database::Database;
@@ -80,7 +82,3 @@ pub use stalls::Stalls;
 pub use testbed::main as testbed_main;
 pub use unleased::main as unleased_main;
 pub use writer::{Acknowledged, Writer, main as writer_main};
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{DemoReply as Reply, LabNode as Place, NodeProcess as Process, testbed_main as bed_main};

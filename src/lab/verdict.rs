@@ -21,6 +21,7 @@ use std::time::Duration;
 use super::beats::Life;
 use super::moment::Moment;
 use super::probe::{Probe, ProbeResult};
+pub use crate::lab::compat::in_verdict::*;
 
 /// Acts of one actor at most this far apart are taken as continuous activity.
 pub const JOIN: Duration = Duration::from_millis(5);
@@ -215,7 +216,3 @@ fn overlaps(actors: &[Activity]) -> Vec<Span> {
 #[cfg(test)]
 #[path = "verdict_tests.rs"]
 mod tests;
-
-#[doc(hidden)]
-#[deprecated]
-pub use FaultWindow as Fault;

@@ -33,6 +33,7 @@ use super::removed::Removed;
 use super::sockets;
 use super::source_limit::{SourceLimit, SourcePermit};
 use super::tls::{Accepted, ServerStream, ServerTls, Service};
+pub use crate::net::compat::in_listener::*;
 use crate::raft::peers::PeerService;
 
 /// Concurrent connections across all services.
@@ -360,7 +361,3 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         drop(slot);
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use PortServices as Doors;

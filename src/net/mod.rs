@@ -16,6 +16,7 @@
 //! - `random`: cryptographically secure random numbers.
 
 mod admitted;
+mod compat;
 pub mod datagram;
 pub mod frame;
 pub mod health;

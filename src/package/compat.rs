@@ -1,7 +1,5 @@
 //! Deprecated items of release 0.1.0, which are re-exported at their original paths.
 
-#![allow(missing_docs, reason = "hidden; each note names the replacement")]
-
 use super::kind::{self, Guarantee};
 use super::{Millis, Package, Resource};
 
@@ -64,4 +62,40 @@ pub fn is_fenced(package: &Package, resource: &Resource) -> bool {
 #[deprecated(note = "use `Kind::runs_alike`")]
 pub fn runs_alike(was: &Resource, is: &Resource) -> bool {
     was.kind.runs_alike(&is.kind)
+}
+
+pub(super) mod in_constraints {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::constraints::Constraints as Wishes;
+}
+
+pub(super) mod in_definition {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::{IpResource, ProgramResource};
+}
+
+pub(super) mod in_file {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::file::Diagnostics as Report;
+}
+
+pub(super) mod in_file_report {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::file::report::Diagnostics as Report;
+}
+
+pub(super) mod in_package {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::{Constraints as Wishes, constraints as wishes};
+}
+
+pub(super) mod in_storage {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::package::{FilesystemResource, LunResource};
 }

@@ -13,6 +13,7 @@ use super::file::{Diagnostics, Keys};
 use super::kind::Field;
 use super::problem::quoted;
 use super::{Millis, PackageName};
+pub use crate::package::compat::in_constraints::*;
 
 /// The package file keys for constraints.
 pub static FIELDS: &[Field] = &[
@@ -399,10 +400,6 @@ fn others(keys: &Keys<'_>, key: &str, report: &mut Diagnostics) -> Vec<PackageNa
     }
     found
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use Constraints as Wishes;
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 pub use super::Kind;
 use super::kind::{Guarantee, Replicated, Steering};
 use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName, uuid};
+pub use crate::package::compat::in_definition::*;
 
 /// The agent answers most of these checks from memory; `engine::steering` decides when the provider is called.
 const PROVIDER_CHECK: Check =
@@ -187,7 +188,3 @@ impl Package {
         Self { name, description, nodes, wishes: self.wishes.clone(), resources }
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use super::{IpResource, ProgramResource};

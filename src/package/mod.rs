@@ -23,6 +23,7 @@ pub mod text;
 pub mod units;
 pub(crate) mod uuid;
 
+pub use crate::package::compat::in_package::*;
 pub use check::{Check, Page, Question};
 pub use conflict::{Claim, Conflict, addresses, conflicts};
 pub use constraints::{Constraints, Failback, Preference};
@@ -39,10 +40,6 @@ pub use parse::parse;
 pub use problem::{Problem, Problems};
 pub use text::{check, diff, restart_needed, to_toml};
 pub use units::Millis;
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{Constraints as Wishes, constraints as wishes};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "keeps the paths of 0.1.0")]

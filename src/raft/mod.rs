@@ -19,6 +19,7 @@ mod arrival;
 mod bind;
 mod commit_mark;
 pub mod compact;
+mod compat;
 pub mod consensus;
 pub mod feed;
 pub mod fit;
@@ -33,6 +34,7 @@ pub mod status;
 pub mod store;
 pub mod watched;
 
+pub use crate::raft::compat::in_raft::*;
 pub use bind::wire;
 pub use consensus::{Consensus, DiskTime, Failure, Options, StartError, create_store, create_store_on, identity};
 pub use feed::Changes;
@@ -45,7 +47,3 @@ pub use status::{LeadershipWatch, PeerProgress, RaftStatus, Role};
 pub use store::identity::Identity;
 pub use store::load::OpenError;
 pub use watched::{KvChange, Watch, WatchEnd};
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{create_standalone as create_alone, standalone as alone};

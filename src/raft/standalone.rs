@@ -17,6 +17,7 @@ use super::store::identity::{Identity, create_with};
 use super::store::load::OpenError;
 use super::store::snapshot::{Snapshot, SnapshotHead};
 use crate::engine::State;
+pub use crate::raft::compat::in_standalone::*;
 
 /// The position of a node's log. A later change shows that a leader has been in contact since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,7 +82,3 @@ pub fn create_standalone(
     let vote = Vote { term, node: identity.node, committed: false };
     create_with::<Chosen>(dir, identity, disk, Some((Snapshot { head, state }, vote)))
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use create_standalone as create_alone;

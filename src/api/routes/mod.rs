@@ -42,6 +42,7 @@ use axum::{Extension, Router};
 use super::backend::Backend;
 use super::failure::ApiError;
 use super::types::backup::SETTINGS_MAX_BYTES;
+pub use crate::api::compat::in_routes::*;
 
 pub use body::{Body, By};
 pub use cluster::Leaving;
@@ -161,7 +162,3 @@ fn with_defaults<D: Backend>(routes: Router<D>) -> Router<D> {
         .method_not_allowed_fallback(no_such_method)
         .layer(DefaultBodyLimit::max(BODY_MAX_BYTES))
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use LocalBackend as LocalDoor;

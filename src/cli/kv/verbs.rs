@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+pub use crate::cli::compat::in_kv_verbs::*;
 use crate::engine::kv::{Compare, Key};
 use crate::engine::{LogIndex, Token};
 use crate::package::PackageName;
@@ -278,10 +279,6 @@ fn index(given: &str) -> Result<LogIndex, String> {
 fn token(given: &str) -> Result<Token, String> {
     given.parse().map(Token).map_err(|e| e.to_string())
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{ConditionalChange as Act, ConsistencyArg as Level, OwnerArgs as Owner, WatchArgs as Watch};
 
 #[cfg(test)]
 mod tests {

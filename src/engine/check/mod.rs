@@ -9,6 +9,7 @@ mod equal_states;
 mod one_actor;
 mod tokens_rise;
 
+pub use crate::engine::compat::in_check::*;
 pub use consistent::consistent;
 pub use equal_states::equal_states;
 pub use one_actor::{ActivityPeriod, one_actor};
@@ -27,7 +28,3 @@ pub struct Violation {
 fn violated(invariant: &'static str, what: String) -> Result<(), Violation> {
     Err(Violation { invariant, what })
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use ActivityPeriod as Claim;

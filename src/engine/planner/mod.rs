@@ -31,10 +31,11 @@ use super::placement::{Barred, Placement, place_among, stays};
 use super::preflight::Preflight;
 use super::state::{Desired, PackageEntry, State};
 use super::{Incarnation, NodeId, SessionId, SetId, WallMillis};
+pub use crate::engine::compat::in_planner::*;
 use crate::package::{Millis, PackageName};
 
 /// How long a failure makes a node ineligible at level 1, where failures are not counted.
-const FAILURE_LASTS: Millis = Millis(10 * 60 * 1000);
+pub(super) const FAILURE_LASTS: Millis = Millis(10 * 60 * 1000);
 /// How long a shutdown announcement is valid.
 const ENDING_LASTS: Millis = Millis(2 * 60 * 1000);
 
@@ -179,7 +180,3 @@ impl<'s> Draft<'s> {
         self.wanted.clone()
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "applies only at level 1; see `engine::retry`")]
-pub const FAILURE_LASTS_MS: u64 = FAILURE_LASTS.0;

@@ -12,6 +12,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::NetlinkError;
+pub use crate::host::compat::in_netlink_socket::*;
 
 /// Enough for any datagram: the kernel's dumps stay under 32 KiB.
 const RECEIVE_BYTES: usize = 64 << 10;
@@ -369,10 +370,6 @@ fn errno(e: &io::Error) -> Errno {
 fn transport(what: &str, act: &'static str, e: &io::Error) -> NetlinkError {
     NetlinkError::Transport { what: what.into(), act, errno: errno(e) }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use KernelMessage as Message;
 
 #[cfg(test)]
 mod tests {

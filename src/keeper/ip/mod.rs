@@ -56,6 +56,7 @@ use crate::engine::HolderTime;
 use crate::engine::time::BootTime;
 use crate::host::clock;
 use crate::host::netlink::NetlinkError;
+pub use crate::keeper::compat::in_ip::*;
 use crate::keeper_protocol::Place;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
@@ -322,7 +323,3 @@ fn signal(sent: bool, descriptor: &EventFd) {
         let _ = descriptor.write(1);
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{AddressAction as Act, IpEvent as Event};

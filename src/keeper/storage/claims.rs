@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Task;
 use crate::host::block::{self, DeviceNumber};
+pub use crate::keeper::compat::in_storage_claims::*;
 use crate::package::{PackageName, is_systems_own};
 
 /// Storage that a package holds or is acquiring on this node.
@@ -121,10 +122,6 @@ fn resolve(path: &Path) -> PathBuf {
     // Removes the trailing slash that joining an empty path adds.
     resolved.map_or_else(|| path.to_owned(), |real| real.components().collect())
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use StorageClaim as Claim;
 
 #[cfg(test)]
 mod tests {

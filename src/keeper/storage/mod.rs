@@ -34,6 +34,7 @@ use claims::Others;
 use mounted::Mark;
 use serde::{Deserialize, Serialize};
 
+pub use crate::keeper::compat::in_storage::*;
 use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 use crate::resource::Storage;
 use crate::resource::reservation::ReservationKey;
@@ -148,7 +149,3 @@ impl From<Result<(), String>> for TaskReport {
         Self { outcome, note: None, is_watched: false, mark: None }
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use TaskReport as Answer;

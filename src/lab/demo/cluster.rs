@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::engine::Profile;
+pub use crate::lab::compat::in_demo_cluster::*;
 use crate::lab::{Lab, LabNode, LabSpec, Moment, Observer, floating_address, loopback, wait_until};
 use crate::package::On;
 
@@ -330,7 +331,3 @@ impl DemoCluster {
         Ok(at)
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use DemoCluster as Cluster;

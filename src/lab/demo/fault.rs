@@ -7,6 +7,7 @@ use clap::ValueEnum;
 
 use super::cluster::{DemoCluster, PACKAGE, WHOLE_WITHIN};
 use super::story;
+pub use crate::lab::compat::in_demo_fault::*;
 use crate::lab::verdict::{FaultWindow, Verdict, judge};
 use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, wait_until};
 use crate::package::On;
@@ -302,7 +303,3 @@ fn finish_observation(
     let window = FaultWindow { at, owner: owner.to_owned(), from, to };
     Ok(judge(&window, &probes, &cluster.lab.lives()?, fault.probe_every()))
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use FaultOutcome as Outcome;

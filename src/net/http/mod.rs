@@ -10,6 +10,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use super::identity::Subject;
+pub use crate::net::compat::in_http::*;
 
 mod client;
 #[cfg(test)]
@@ -49,7 +50,3 @@ impl fmt::Display for Caller {
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{ApiSocket as UnixDoor, HttpResponse as Answer};

@@ -19,10 +19,7 @@ pub mod report;
 pub mod sheet;
 pub mod suggest;
 
+pub use crate::package::compat::in_file::*;
 pub use keys::{At, Keys};
 pub use report::Diagnostics;
 pub use sheet::Sheet;
-
-#[doc(hidden)]
-#[deprecated]
-pub use Diagnostics as Report;

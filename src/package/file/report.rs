@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::Sheet;
+pub use crate::package::compat::in_file_report::*;
 use crate::package::problem::{PROBLEMS_MAX, Problems};
 
 /// A problem whose position is still a byte span.
@@ -60,7 +61,3 @@ impl Diagnostics {
         Some(Problems { file: sheet.file.clone(), problems, unlisted })
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use Diagnostics as Report;

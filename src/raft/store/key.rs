@@ -5,6 +5,7 @@
 
 use super::Write;
 use crate::engine::codec::seal;
+pub use crate::raft::compat::in_store_key::*;
 use crate::raft::record::LogRecord;
 
 /// Largest value stored. sled keeps up to 17 values in a page and writes pages of more than 128 KiB into files that it
@@ -94,10 +95,6 @@ pub fn put(record: &LogRecord) -> (Vec<Write>, u16) {
     let count = u16::try_from(sealed.len().div_ceil(PART_BYTES)).expect("a record has fewer than 65536 parts");
     (writes, count)
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use KeyMeaning as Place;
 
 #[cfg(test)]
 mod tests {

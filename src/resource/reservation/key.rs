@@ -22,6 +22,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{ClusterId, NodeId, Token};
+pub use crate::resource::compat::in_reservation_key::*;
 
 /// The most significant byte of every pkgctl key.
 pub const TAG: u8 = 0xB7;
@@ -110,10 +111,6 @@ impl fmt::Display for ReservationKey {
         write!(f, "{:#018x}", self.0)
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use ReservationKey as Key;
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,7 @@ mod tests;
 
 use std::fmt;
 
+pub use crate::resource::compat::in_reservation::*;
 pub use comeback::{Comeback, PathOutcome, come_back};
 pub use key::ReservationKey;
 pub use leave::{GiveUp, give_up};
@@ -187,7 +188,3 @@ pub trait Gated: Reservations {
     /// The path remains blocked.
     fn admit(&mut self, path: usize) -> Result<(), PrFault>;
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use self::{ReservationKey as Key, StepOutcome as Step};

@@ -20,6 +20,7 @@
 
 use super::{Abort, PrFault, Reservation, ReservationKey, ReservationKind, Reservations};
 use crate::engine::Token;
+pub use crate::resource::compat::in_reservation_take::*;
 
 /// An acquisition fails after this many retries caused by concurrent changes.
 pub const ROUNDS_MAX: u32 = 16;
@@ -283,7 +284,3 @@ pub fn take(lun: &mut impl Reservations, key: ReservationKey, policy: Policy) ->
         }
     }
 }
-
-#[doc(hidden)]
-#[deprecated]
-pub use super::{GiveUp, StepOutcome as Step, give_up};

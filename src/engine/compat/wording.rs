@@ -6,12 +6,12 @@
 
 use std::fmt::Display;
 
-use super::Level;
+use crate::engine::Level;
 
 /// Defines one function per text. `frozen` is the wording of release 0.2.0, used below level 3: never edit it.
 macro_rules! texts {
     ($($name:ident($($argument:ident),*) { frozen: $frozen:literal, current: $current:literal, })*) => {
-        $(pub(super) fn $name(level: Level $(, $argument: impl Display)*) -> String {
+        $(pub(in crate::engine) fn $name(level: Level $(, $argument: impl Display)*) -> String {
             if level < Level::THIRD { format!($frozen) } else { format!($current) }
         })*
 
