@@ -227,7 +227,7 @@ impl FromStr for Failback {
         let time = |text: &str| {
             let (hours, minutes) = text.trim().split_once(':')?;
             let (hours, minutes): (u16, u16) = (hours.parse().ok()?, minutes.parse().ok()?);
-            (hours < 24 && minutes < 60).then_some(hours * 60 + minutes)
+            (hours < 24 && minutes < 60).then(|| hours * 60 + minutes)
         };
         match given.trim() {
             "manual" => Ok(Self::Manual),
@@ -458,5 +458,10 @@ mod tests {
         let open = |text: &str, minutes: [u16; 4]| minutes.map(|m| text.parse::<Failback>().unwrap().is_open(m));
         assert_eq!(open("02:00-04:00", [119, 120, 239, 240]), [false, true, true, false]);
         assert_eq!(open("22:00-02:00", [0, 120, 1319, 1320]), [true, false, false, true]);
+    }
+
+    #[test]
+    fn a_huge_hour_in_a_failback_window_is_refused() {
+        assert!("2200:00-04:00".parse::<Failback>().is_err());
     }
 }
