@@ -81,7 +81,10 @@ fn elements<'d>(document: &'d Document<'_>, name: &'static str) -> impl Iterator
 
 /// Parses a timeout such as `20s` or `2min`. A bare number is in seconds.
 fn parse_timeout(text: &str) -> Option<Millis> {
-    text.parse::<u64>().map(Millis::from_secs).or_else(|_| text.parse()).ok()
+    match text.parse::<u64>() {
+        Ok(secs) => secs.checked_mul(1000).map(Millis),
+        Err(_) => text.parse().ok(),
+    }
 }
 
 fn unknown(name: &str, parameters: &[Parameter<'_>]) -> Option<Flaw> {
