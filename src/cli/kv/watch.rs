@@ -30,6 +30,7 @@ enum WatchState {
 /// A server-sent event.
 #[derive(Default)]
 struct Event {
+    id: Option<LogIndex>,
     name: String,
     data: String,
 }
@@ -73,14 +74,16 @@ async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<Lo
     let mut event = Event::default();
     while let Some(line) = next(&mut lines).await? {
         if let Some(id) = line.strip_prefix("id: ") {
-            *after = id.parse().ok().map(LogIndex).or(*after);
+            event.id = id.parse().ok().map(LogIndex);
         } else if let Some(name) = line.strip_prefix("event: ") {
             event.name = name.to_owned();
         } else if let Some(data) = line.strip_prefix("data: ") {
             event.data = data.to_owned();
         } else if line.is_empty() {
-            match print_event(out, &std::mem::take(&mut event)).map_err(Lost::Refused)? {
-                WatchState::Current => {}
+            let event = std::mem::take(&mut event);
+            match print_event(out, &event).map_err(Lost::Refused)? {
+                // Advance only after printing, or a disconnect within the event would skip it.
+                WatchState::Current => *after = event.id.or(*after),
                 WatchState::Behind => return Err(Lost::Behind),
             }
         }
