@@ -33,7 +33,7 @@ pub struct Logs {
 pub async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
     let node = verb.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
     let path = format!("/v1/packages/{}/log", verb.package);
-    let mut printer = Printer { json: out.is_json(), partial_line: Vec::new() };
+    let mut printer = Printer { json: out.is_json(), partial_line: Vec::new(), last_byte: 0 };
     let (mut next, mut bytes) = printer.print(client, &format!("{path}?tail={}{node}", verb.tail)).await?;
     if (next, bytes) == (0, 0) && verb.tail > 0 && verb.node.is_none() {
         out.progress(&empty_log_hint(client, &verb.package).await);
@@ -68,6 +68,8 @@ struct Printer {
     json: bool,
     /// The incomplete last line, which is buffered only for `--json`.
     partial_line: Vec<u8>,
+    /// The last byte of the previous chunk, which may have ended within a character.
+    last_byte: u8,
 }
 
 impl Printer {
@@ -81,7 +83,7 @@ impl Printer {
                 self.write(&as_json(&line[..end]))?;
             }
         } else {
-            let plain = std::io::stdout().is_terminal().then(|| without_controls(&answer.body));
+            let plain = std::io::stdout().is_terminal().then(|| without_controls(&answer.body, &mut self.last_byte));
             self.write(plain.as_deref().unwrap_or(&answer.body))?;
         }
         let next = answer.header(crate::api::routes::NEXT_OFFSET).and_then(|v| v.parse().ok());
@@ -102,17 +104,18 @@ impl Printer {
 }
 
 /// Shows control characters in caret notation, such as `^[`, so that program output cannot control the terminal.
-fn without_controls(bytes: &[u8]) -> Vec<u8> {
+fn without_controls(bytes: &[u8], previous: &mut u8) -> Vec<u8> {
     let mut plain = Vec::with_capacity(bytes.len());
-    for (at, byte) in bytes.iter().enumerate() {
+    for byte in bytes {
         match byte {
             b'\n' | b'\t' | b' '..=b'~' => plain.push(*byte),
             0..b' ' => plain.extend([b'^', byte + b'@']),
             0x7f => plain.extend(*b"^?"),
             // The second UTF-8 byte of a C1 control character.
-            0x80..0xa0 if at > 0 && bytes[at - 1] == 0xc2 => plain.push(b'\xa0'),
+            0x80..0xa0 if *previous == 0xc2 => plain.push(b'\xa0'),
             _ => plain.push(*byte),
         }
+        *previous = *byte;
     }
     plain
 }
@@ -129,7 +132,14 @@ mod tests {
 
     #[test]
     fn control_characters_in_a_log_are_escaped() {
-        let shown = without_controls("a\u{1b}[2J\u{9b}2Jé\tb\r\n".as_bytes());
+        let shown = without_controls("a\u{1b}[2J\u{9b}2Jé\tb\r\n".as_bytes(), &mut 0);
         assert_eq!(String::from_utf8(shown).unwrap(), "a^[[2J\u{a0}2Jé\tb^M\n");
+    }
+
+    #[test]
+    fn a_control_character_split_between_chunks_is_escaped() {
+        let mut previous = 0;
+        assert_eq!(without_controls(b"a\xc2", &mut previous), b"a\xc2");
+        assert_eq!(without_controls(b"\x9b2J", &mut previous), b"\xa02J");
     }
 }
