@@ -115,6 +115,7 @@ impl Watched {
         let (wakeup, woken) = async_channel::bounded(1);
         let wakeup = Arc::new(wakeup);
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.wakeups.retain(|wakeup| wakeup.strong_count() > 0);
         recent.wakeups.push(Arc::downgrade(&wakeup));
         Watch { recent: self.recent.clone(), range, after, _wakeup: wakeup, woken }
     }
@@ -281,5 +282,14 @@ mod tests {
         let mut all = log.watched.watch(Range::All, LogIndex(0));
         assert_eq!(all.take().unwrap().len(), 400);
         assert_eq!(all.take().unwrap().len(), 200);
+    }
+
+    #[test]
+    fn closed_watches_do_not_accumulate() {
+        let watched = Watched::new(LogIndex(0));
+        for _ in 0..3 {
+            drop(watched.watch(Range::All, LogIndex(0)));
+        }
+        assert_eq!(watched.recent.lock().unwrap().wakeups.len(), 1);
     }
 }
