@@ -63,8 +63,11 @@ impl ApiSocket {
         };
         let dir = path.parent().unwrap_or(Path::new("/"));
         // The directory must have mode 0700, so that no other user can connect before the socket's mode is set.
-        let private =
-            tempfile::Builder::new().prefix(".api.").tempdir_in(dir).map_err(fail("create a directory for"))?;
+        let private = tempfile::Builder::new()
+            .prefix(".api.")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(dir)
+            .map_err(fail("create a directory for"))?;
         let fresh = private.path().join("sock");
         let listener = UnixListener::bind(&fresh).map_err(fail("bind"))?;
         fs::set_permissions(&fresh, Permissions::from_mode(0o600)).map_err(fail("set the mode of"))?;
