@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::container;
-use crate::atomic_file::AtomicFile;
+use crate::atomic_file::{AtomicFile, sync_parent};
 use crate::host::units::tag::Tag;
 
 /// Not /run: the drop-in must survive a reboot, or the service could start without a lease.
@@ -90,7 +90,10 @@ fn replace(path: &Path, new: &str) -> Result<bool, String> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let next = AtomicFile::via(path, &path.with_extension("new"), 0o666)?;
         next.file().write_all(new.as_bytes())?;
-        next.commit()
+        // After a power loss, a missing or empty drop-in would let the service start without a lease.
+        next.sync_and_commit()?;
+        sync_parent(path)?;
+        path.parent().map_or(Ok(()), sync_parent)
     };
     write().map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(true)
