@@ -8,7 +8,7 @@ use crate::engine::command::{PACKAGES_MAX, StopScope};
 use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::steering;
-use crate::engine::{LogIndex, NodeId, Rejected, Reply, Token, wording};
+use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, Token, wording};
 use crate::package::{Finding, NodeName, On, Package, PackageName, addresses, conflicts};
 
 /// Stores a new definition, halted, or replaces one at a given revision.
@@ -213,6 +213,11 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.owed_stops.remove(package);
     step.state.evidence.remove(package);
     step.state.maintenance.packages.remove(package);
+    if step.state.level >= Level::FOURTH {
+        for node in step.state.maintenance.nodes.values_mut() {
+            node.packages.remove(package);
+        }
+    }
     step.state.packages.values_mut().for_each(|entry| {
         entry.needed_by.remove(package);
     });

@@ -151,3 +151,17 @@ fn stop_everywhere_halts() {
     assert_eq!(log.state.packages[&p1()].desired, Desired::Halted);
     assert_eq!(log.stop(StopScope::Everywhere), Reply::Already);
 }
+
+#[test]
+fn a_deleted_package_leaves_node_maintenance_from_level_4() {
+    use crate::engine::maintenance::{Directive, NodeMaintenance};
+    for (level, remains) in [(Level::THIRD, true), (Level::FOURTH, false)] {
+        let mut log = Log::three();
+        log.state.level = level;
+        let word = Directive { by: "root".to_owned(), since: WallMillis(0), until: None };
+        log.state.maintenance.nodes.insert(log.nodes[0], NodeMaintenance { word, packages: [p1()].into() });
+        let revision = log.state.packages[&p1()].revision;
+        assert_eq!(log.say(Command::DeletePackage { package: p1(), revision }), Reply::Done);
+        assert_eq!(log.state.maintenance.nodes[&log.nodes[0]].packages.contains(&p1()), remains);
+    }
+}
