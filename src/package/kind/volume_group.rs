@@ -22,7 +22,10 @@ pub static SCHEMA: Schema = Schema {
     ],
     has_processes: false,
     asks_itself: false,
-    named: |keys| Named { group: given(keys, "group"), unfenced: unfenced(keys), ..Named::default() },
+    named: |keys| {
+        let group = given(keys, "group").map(|(span, group)| (span, bare_name(group)));
+        Named { group, unfenced: unfenced(keys), ..Named::default() }
+    },
 };
 
 /// A volume group.
@@ -65,6 +68,11 @@ const EXAMPLE: &str = "group = \"vg1\"";
 /// LVM's own limit.
 const NAME_MAX_BYTES: usize = 127;
 
+/// A group may be written as `vg1` or `/dev/vg1`.
+fn bare_name(group: &str) -> &str {
+    group.strip_prefix("/dev/").unwrap_or(group)
+}
+
 /// The directory of a group's logical volumes.
 fn directory(group: &str) -> String {
     format!("/dev/{group}")
@@ -99,7 +107,7 @@ pub fn group_of(mapped: &str) -> Option<String> {
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<VolumeGroupResource> {
     let unfenced = keys.truth("unfenced", false, report);
     let given = keys.need_text("group", EXAMPLE, report)?;
-    let word = given.get_ref().strip_prefix("/dev/").unwrap_or(given.get_ref());
+    let word = bare_name(given.get_ref());
     let is_proper = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
     let is_name = !word.is_empty() && word.len() <= NAME_MAX_BYTES && word.chars().all(is_proper);
     if is_name && !word.starts_with(['-', '.']) {
@@ -138,5 +146,13 @@ mod tests {
         ] {
             assert!(!has_volume(group, device), "{group} {device}");
         }
+    }
+
+    #[test]
+    fn both_spellings_name_the_same_group() {
+        let group = |name: &str| format!("[[resource]]\nkind = \"volume_group\"\ngroup = \"{name}\"\n");
+        let text = format!("name = \"p\"\nnodes = [\"n1\"]\n{}{}", group("vg1"), group("/dev/vg1"));
+        let problems = crate::package::parse("p.toml", &text).unwrap_err().to_string();
+        assert!(problems.contains("is already the volume group"), "{problems}");
     }
 }
