@@ -69,7 +69,7 @@ fn chosen(default_source: Option<IpAddr>, addresses: &[Address]) -> Result<IpAdd
     };
     let all: Vec<IpAddr> =
         addresses.iter().filter(|address| !address.ours).map(|address| address.ip).filter(is_reached).collect();
-    match (default_source.filter(is_reached), all.as_slice()) {
+    match (default_source.filter(|ip| all.contains(ip)), all.as_slice()) {
         (Some(default_source), _) => Ok(default_source),
         (None, [only]) => Ok(*only),
         (None, _) => Err(all),
@@ -102,5 +102,12 @@ mod tests {
         assert_eq!(chosen(None, &all[..3]), Ok(ip("10.0.0.5")));
         assert_eq!(chosen(None, &all), Err(vec![ip("10.0.0.5"), ip("10.1.0.5")]));
         assert_eq!(chosen(None, &all[..2]), Err(vec![]));
+    }
+
+    #[test]
+    fn a_floating_source_of_the_default_route_is_not_chosen() {
+        let all = [address("10.0.0.5"), Address { ours: true, ..address("10.0.0.100") }];
+        assert_eq!(chosen(Some(all[1].ip), &all), Ok(all[0].ip));
+        assert_eq!(chosen(Some(all[1].ip), &all[..1]), Ok(all[0].ip));
     }
 }
