@@ -16,7 +16,7 @@
 //!    that finds other registrations therefore sets the *heir* bit ([`ReservationKey::heir`]) in its key, and stays
 //!    registered and reserved when it stops. The next owner is then an heir too. A node that has preempted another
 //!    never unregisters. Only a node that found no registrations releases everything, because all earlier owners have
-//!    unmounted and unregistered.
+//!    unmounted and unregistered. A node that finds its own heir key, with any token, counts as having preempted.
 
 use super::{Abort, PrFault, Reservation, ReservationKey, ReservationKind, Reservations};
 use crate::engine::Token;
@@ -95,7 +95,7 @@ pub struct Take {
     key: ReservationKey,
     policy: Policy,
     rounds: u32,
-    /// A preemption was attempted, so unregistering could leave the LUN unprotected.
+    /// A preemption was attempted or this node was already an heir, so unregistering could leave the LUN unprotected.
     preempted: bool,
     /// A path is registered; others may be dead.
     registered: bool,
@@ -155,15 +155,7 @@ impl Take {
     /// Returns the next stage, or a fault with the stage in which it occurred.
     fn act(&mut self, stage: Stage, lun: &mut impl Reservations) -> Result<Stage, (PrFault, Stage)> {
         match stage {
-            Stage::Look => match self.keys_to_preempt(&lun.keys().map_err(|fault| (fault, Stage::Look))?) {
-                Err(why) => Ok(Stage::Over(Err(why))),
-                Ok(others) => {
-                    if !others.is_empty() {
-                        self.key = self.key.heir();
-                    }
-                    Ok(Stage::Register(0))
-                }
-            },
+            Stage::Look => Ok(self.look(&lun.keys().map_err(|fault| (fault, Stage::Look))?)),
             Stage::Register(path) => self.register(path, lun),
             Stage::Survey { reserved } => {
                 let keys = lun.keys().map_err(|fault| (fault, Stage::Survey { reserved }))?;
@@ -208,6 +200,21 @@ impl Take {
             Stage::Withdraw(_, why) => Ok(Stage::Over(Err(why))),
             Stage::Over(outcome) => Ok(Stage::Over(outcome)),
         }
+    }
+
+    /// Chooses the key to register. Registering overwrites this node's earlier key, so an heir must remain one.
+    fn look(&mut self, keys: &[ReservationKey]) -> Stage {
+        let others = match self.keys_to_preempt(keys) {
+            Ok(others) => others,
+            Err(why) => return Stage::Over(Err(why)),
+        };
+        let node = |key: ReservationKey| key.meaning().map(|meaning| (meaning.cluster, meaning.node));
+        let was_heir = keys.iter().any(|key| key.is_heir() && node(*key) == node(self.key));
+        self.preempted |= was_heir;
+        if was_heir || !others.is_empty() {
+            self.key = self.key.heir();
+        }
+        Stage::Register(0)
     }
 
     /// One working path is enough, because a failed path must not prevent a failover.
@@ -273,7 +280,7 @@ impl Take {
 /// Acquires a LUN with this key. Errors do not name the device, so the caller must add it.
 ///
 /// # Errors
-/// See [`TakeError`]. The key is not left registered, unless it has preempted another or unregistering failed too.
+/// See [`TakeError`]. The key is not left registered, unless it keeps an old owner out or unregistering failed too.
 pub fn take(lun: &mut impl Reservations, key: ReservationKey, policy: Policy) -> Result<(), TakeError> {
     let mut taking = Take::new(key, policy);
     loop {

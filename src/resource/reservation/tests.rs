@@ -388,6 +388,23 @@ fn device_failure_unregisters_unless_the_key_keeps_an_old_owner_out() {
 }
 
 #[test]
+fn an_heir_that_acquires_again_keeps_the_old_owner_out() {
+    let refusals: [fn(&str) -> Option<PrFault>; 2] =
+        [|_| None, |what| (what == "reserve").then(|| PrFault::Failed { what: "reserve", why: "timeout".to_owned() })];
+    for token in [9, 11] {
+        for refuse in refusals {
+            let mut lun = MemoryLun::new();
+            take(&mut lun.port(Nexus(1)), key(1, 5), POLICY).unwrap();
+            take(&mut lun.port(Nexus(2)), key(2, 9), POLICY).unwrap();
+            let outcome = take(&mut Refusing(lun.port(Nexus(2)), refuse), key(2, token), POLICY);
+            assert_eq!(outcome.is_ok(), refuse("reserve").is_none());
+            give_up(&mut lun.port(Nexus(2)), key(2, token)).unwrap();
+            assert!(!lun.may_write(Nexus(1)), "token {token}, {outcome:?}: {lun:?}");
+        }
+    }
+}
+
+#[test]
 fn acquisition_fails_after_too_many_conflicts() {
     let mut lun = MemoryLun::new();
     let restless = |what: &str| (what == "reserve").then_some(PrFault::Conflict { what: "reserve" });
