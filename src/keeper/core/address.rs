@@ -7,7 +7,7 @@ use super::ports::{AddressEvent, Effect};
 use super::snapshot::Up;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::keeper_protocol::{OperationOutcome, Place, RunningKind};
+use crate::keeper_protocol::{FromKeeper, OperationOutcome, Place, RunningKind};
 use crate::package::IpResource;
 use crate::package::kind::IpOptions;
 
@@ -142,7 +142,7 @@ impl Address {
     }
 
     /// Handles an event from the address worker.
-    pub fn event(&mut self, event: AddressEvent, now: HolderTime, out: &mut Outbox) -> ItemState {
+    pub fn event(&mut self, place: &Place, event: AddressEvent, now: HolderTime, out: &mut Outbox) -> ItemState {
         match event {
             AddressEvent::Set => {
                 if self.phase == Phase::Starting {
@@ -163,8 +163,18 @@ impl Address {
                 // If a stop is in progress, the worker will still report its result.
                 if self.is_starting() { ItemState::Gone } else { ItemState::Present }
             }
+            // A late reply to a repeated stop, from before this start.
+            AddressEvent::Down if self.phase == Phase::Starting => ItemState::Present,
             AddressEvent::Down => self.down(out),
             AddressEvent::Stuck { why } => {
+                if self.phase == Phase::Up {
+                    out.tell(FromKeeper::Lapsed { place: place.clone(), why: why.clone() });
+                }
+                if self.phase == Phase::Up || self.is_starting() {
+                    // No agent requested this removal, so the keeper retries it.
+                    self.lapsed = Some(why.clone());
+                }
+                self.answer_starts(&OperationOutcome::Failed { why: why.clone() }, out);
                 out.answer_all(std::mem::take(&mut self.stops), &OperationOutcome::Failed { why });
                 self.phase = Phase::Stuck { retry_at: now + STUCK_RETRY };
                 ItemState::Present

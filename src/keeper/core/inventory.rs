@@ -378,7 +378,7 @@ impl Inventory {
         self.lane.leave(place);
         let Some(item) = self.items.at(place) else { return };
         let Body::Address(address) = &mut item.body else { return };
-        let step = address.event(event, now, out);
+        let step = address.event(place, event, now, out);
         self.apply_state(place, step, out);
     }
 

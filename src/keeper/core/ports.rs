@@ -158,11 +158,11 @@ pub enum AddressEvent {
     Set,
     /// The address is reachable.
     Up,
-    /// The takeover failed. It was rolled back, unless `why` reports a failed cleanup.
+    /// The takeover failed and was rolled back.
     Failed { why: String },
     /// The address was removed.
     Down,
-    /// Removal failed. The address is blocked but still configured.
+    /// A removal failed, whether requested or not. The address is still configured.
     Stuck { why: String },
     /// The worker withdrew the address without a request, for example because the guard's element expired.
     Lapsed { why: String },

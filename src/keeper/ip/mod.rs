@@ -170,7 +170,7 @@ pub enum IpEvent {
     /// An order was carried out.
     Done { place: Place, act: AddressAction },
     /// An order failed. A failed `Up` is rolled back. After a failed `Down`, the address remains and the worker
-    /// retries.
+    /// retries. A rollback or lapse that cannot remove the address is also reported as a failed `Down`.
     Failed {
         place: Place,
         act: AddressAction,

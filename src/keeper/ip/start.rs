@@ -59,7 +59,7 @@ impl Worker {
         }
         match self.configure_blocked(&place, &ip, options, vacated) {
             Ok(()) => self.report_set(&place),
-            Err(why) => self.failed(&place, AddressAction::Up, why),
+            Err(why) => self.report_failed_start(&place, why),
         }
     }
 
@@ -258,7 +258,13 @@ impl Worker {
     /// Rolls back a start and reports the failure.
     pub fn fail_start(&mut self, place: &Place, why: String) {
         let why = self.undo_start(place, why);
-        self.failed(place, AddressAction::Up, why);
+        self.report_failed_start(place, why);
+    }
+
+    /// An address that could not be rolled back is reported as a failed removal, so that the core keeps tracking it.
+    pub fn report_failed_start(&self, place: &Place, why: String) {
+        let act = if self.held.contains_key(place) { AddressAction::Down } else { AddressAction::Up };
+        self.failed(place, act, why);
     }
 
     /// Removes the address, and appends any cleanup error to `why`.

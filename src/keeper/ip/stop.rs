@@ -78,10 +78,12 @@ impl Worker {
                 |left| self.failed(place, AddressAction::Down, left),
             );
         }
+        let remains = left.is_some();
         let why = left.map_or_else(|| why.to_owned(), |left| format!("{why}. Cleanup also failed: {left}"));
         match phase {
+            Phase::Up(_) | Phase::Detached { .. } if remains => self.failed(place, AddressAction::Down, why),
             Phase::Up(_) | Phase::Detached { .. } => self.lapsed(place, why),
-            Phase::Probing { .. } => self.failed(place, AddressAction::Up, why),
+            Phase::Probing { .. } => self.report_failed_start(place, why),
             // Already reported.
             Phase::Stuck { .. } => {}
         }

@@ -212,6 +212,37 @@ fn an_address_that_cannot_be_deleted_fails_the_stop_and_holds_the_release_back()
 }
 
 #[test]
+fn an_address_left_by_a_lapse_or_rollback_is_reported_and_blocks_the_release() {
+    for was_up in [true, false] {
+        let (mut b, session) = Bench::leased();
+        let i = place("p", "ip", 9, session);
+        let release = || Op::Release { package: i.package.clone(), token: Token(9) };
+        let id = b.op(Op::StartIp { place: i.clone(), ip: ip() });
+        b.address(&i, if was_up { AddressEvent::Up } else { AddressEvent::Set });
+        b.address(&i, AddressEvent::Stuck { why: "busy".to_owned() });
+        match was_up {
+            true => assert_eq!(ends(&mut b), ["ip lapsed"]),
+            false => assert_eq!(b.outcome(id), Some(OperationOutcome::Failed { why: "busy".to_owned() })),
+        }
+        assert!(is_refused(&b.ask(release())));
+        b.live(2_000);
+        assert!(b.done().contains(&"down ip".to_owned()), "the keeper retries");
+        b.address(&i, AddressEvent::Down);
+        assert_eq!(b.ask(release()), Some(OperationOutcome::Ok));
+    }
+}
+
+#[test]
+fn a_late_reply_to_a_stop_does_not_discard_a_starting_address() {
+    let (mut b, session) = Bench::leased();
+    let i = place("p", "ip", 9, session);
+    let id = b.op(Op::StartIp { place: i.clone(), ip: ip() });
+    b.address(&i, AddressEvent::Down);
+    b.address(&i, AddressEvent::Up);
+    assert_eq!(b.outcome(id), Some(OperationOutcome::Ok));
+}
+
+#[test]
 fn an_operation_of_an_earlier_connection_is_not_answered_to_the_next() {
     let (mut b, session) = Bench::leased();
     let p = place("p", "program", 9, session);
