@@ -39,8 +39,12 @@ impl Addresses {
         self.order(order).err().map(|why| Input::Address { place, event: AddressEvent::Failed { why } })
     }
 
-    /// Requests a removal. Returns a failure event if the order cannot be sent.
+    /// Requests a removal. Returns the result if the order cannot be sent.
     pub fn stop(&self, place: Place) -> Option<Input> {
+        if let Addresses::Unguarded { .. } = self {
+            // Without a worker, no address was ever added.
+            return Some(Input::Address { place, event: AddressEvent::Down });
+        }
         let order = Order::Down { place: place.clone() };
         self.order(order).err().map(|why| Input::Address { place, event: AddressEvent::Stuck { why } })
     }
@@ -91,5 +95,23 @@ impl Addresses {
             IpEvent::Cleaned(Ok(())) => Input::Tick,
             IpEvent::Cleaned(Err(why)) => Input::Note { package: None, text: why },
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::{SessionId, Token};
+
+    #[test]
+    fn a_stop_succeeds_without_a_worker() {
+        let place = Place {
+            package: "web".parse().unwrap(),
+            resource: "ip".parse().unwrap(),
+            token: Token(1),
+            session: SessionId::NONE,
+        };
+        let addresses = Addresses::Unguarded { why: "no nftables".to_owned() };
+        assert!(matches!(addresses.stop(place), Some(Input::Address { event: AddressEvent::Down, .. })));
     }
 }
