@@ -163,14 +163,20 @@ impl MountWatch {
     /// The monitor thread cannot be started or woken.
     pub fn add(&mut self, place: Place, mark: Mark) -> io::Result<()> {
         lock(&self.marks).add(place, mark);
-        if let Some(sender) = self.sender.take() {
+        self.wake_monitor("/proc/self/mountinfo")
+    }
+
+    /// Wakes the monitor thread, starting it if necessary. The next call retries a failed start.
+    fn wake_monitor(&mut self, mountinfo: &str) -> io::Result<()> {
+        if let Some(sender) = self.sender.clone() {
             let monitor = Monitor {
                 marks: Arc::clone(&self.marks),
                 mark_added: Arc::clone(&self.mark_added),
                 loss_ready: Arc::clone(&self.loss_ready),
             };
-            let table = File::open("/proc/self/mountinfo")?;
+            let table = File::open(mountinfo)?;
             thread::Builder::new().name("pkgctl-mounts".into()).spawn(move || monitor.run(&table, &sender))?;
+            self.sender = None;
         }
         self.mark_added.write(1)?;
         Ok(())
@@ -325,6 +331,15 @@ mod tests {
             assert_eq!(losses.next(), Some((place.clone(), "/srv/x was unmounted by another process".to_owned())));
             assert_eq!(losses.next(), None);
         }
+    }
+
+    #[test]
+    fn a_failed_start_of_the_monitor_is_retried() {
+        let (mut watch, _losses) = watch().unwrap();
+        assert!(watch.wake_monitor("/proc/self/missing").is_err());
+        assert!(watch.wake_monitor("/proc/self/missing").is_err(), "no monitor is running");
+        watch.wake_monitor("/proc/self/mountinfo").unwrap();
+        assert!(watch.sender.is_none());
     }
 
     #[test]
