@@ -5,13 +5,14 @@ use std::fs::File;
 use std::io::Read as _;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{ForkResult, Pid, fork, pipe2};
 
 use super::sg::ProbeCommand;
@@ -22,6 +23,9 @@ const POLLS_AFTER_FIRST_RESPONSE: u32 = 10;
 /// Idle poll intervals to wait for the first response.
 const POLLS_MAX: u32 = 100;
 const ALIVE: u8 = 1;
+
+/// Children that were still running when their probes were dropped.
+static UNREAPED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// A probe in progress.
 #[derive(Debug)]
@@ -78,8 +82,10 @@ impl PathProbe {
 
 impl Drop for PathProbe {
     fn drop(&mut self) {
-        // A hung child exits when its call returns, and is reaped by its new parent after this process exits.
-        let _ = waitpid(self.child, Some(WaitPidFlag::WNOHANG));
+        // Waiting could hang, so a child that is still running is left to a later probe.
+        let mut unreaped = UNREAPED.lock().unwrap_or_else(PoisonError::into_inner);
+        unreaped.push(self.child);
+        unreaped.retain(|child| waitpid(*child, Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive));
     }
 }
 
@@ -110,7 +116,22 @@ pub fn answering(paths: &[&Path]) -> Vec<bool> {
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::signal::{Signal, kill};
+    use nix::sys::wait::{Id, waitid};
+
     use super::*;
+
+    #[test]
+    fn a_child_that_outlives_its_probe_is_reaped_by_the_next() {
+        let id = std::process::Command::new("sleep").arg("600").spawn().map(|child| child.id()).unwrap();
+        let child = Pid::from_raw(id.cast_signed());
+        drop(PathProbe { child, answer: tempfile::tempfile().unwrap() });
+        kill(child, Signal::SIGKILL).unwrap();
+        // Fails if a concurrent test's probe has already reaped it.
+        let _ = waitid(Id::Pid(child), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+        drop(PathProbe::begin(Path::new("/dev/pkgctl-none")).unwrap());
+        assert_eq!(waitpid(child, Some(WaitPidFlag::WNOHANG)), Err(Errno::ECHILD));
+    }
 
     #[test]
     fn a_missing_device_is_unresponsive_and_a_non_scsi_one_is_responsive() {
