@@ -41,7 +41,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// A random key for the datagrams.
     fn datagram_key(&self) -> DatagramKey;
 
-    /// Queries the user database, so that [`Platform::credentials`] need not.
+    /// Looks up and caches a user, so that [`Platform::credentials`] can answer without blocking.
     fn resolve_user(&self, _user: &str, _within: Duration) -> impl Future<Output = Result<(), Trouble>> + Send {
         async { Ok(()) }
     }
@@ -156,7 +156,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Ok(true) }
     }
 
-    /// Verifies containment; none on a platform without real processes.
+    /// The inspector of processes and units for containment checks; none on a platform without real processes.
     #[doc(hidden)]
     fn inspector(&self) -> Option<&dyn Inspector> {
         None
@@ -176,7 +176,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         ("pkgctl".to_owned(), package.to_string())
     }
 
-    /// Exchanges guidance for details with a replica controller; none if it does not answer.
+    /// Sends [`Guidance`] to a replica controller and returns the [`Details`] of its copy; none if it does not answer.
     fn describe_replica(
         &self,
         _package: &PackageName,
@@ -224,7 +224,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Vec::new() }
     }
 
-    /// The contents of those of these files that can be read.
+    /// Reads files whose contents must not appear in a bug report. Unreadable files are skipped.
     fn sensitive_files(&self, _paths: Vec<String>) -> impl Future<Output = Vec<String>> + Send {
         async { Vec::new() }
     }
@@ -244,7 +244,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Whether a possible member of any cluster accepts connections at the address.
+    /// Whether anything accepts connections at the address, other than a node that is waiting to join a cluster.
     fn answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
         async { false }
     }

@@ -104,7 +104,8 @@ fn settings(path: &Path) -> io::Result<BTreeMap<String, String>> {
     Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
 }
 
-/// Programs, scripts, OCF agents, units, and files below `/etc` that are named in arguments or parameters.
+/// Checksums of the packages' programs, scripts, OCF agents, units and CA certificates, and of the files below `/etc`
+/// that their arguments or parameters name.
 fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
     let (mut paths, mut units) = (BTreeSet::new(), BTreeSet::new());
     for need in packages.iter().flat_map(needs) {

@@ -75,7 +75,7 @@ impl State {
         self.level >= Level::THIRD && bases(self, entry).into_iter().any(interrupts)
     }
 
-    /// The node that is the package's origin, or will be once it has stopped for a package that it depends on.
+    /// The package's origin, or else its current owner if it has to stop because of a package that it depends on.
     pub(super) fn expected_origin(&self, entry: &PackageEntry) -> Option<NodeId> {
         let stopping = || entry.owner.as_ref().filter(|_| self.is_interrupted(entry)).map(|owner| owner.node);
         self.origin(entry).map(|(node, _)| node).or_else(stopping)
@@ -112,7 +112,8 @@ impl State {
         }
     }
 
-    /// Requirements that a standby cannot meet in advance, because a `with` base provides them: a program on its filesystem, say.
+    /// Requirements that a standby cannot meet in advance because a package named in `with` provides them, such as a
+    /// program on that package's filesystem.
     pub(crate) fn provided_by_bases(&self, entry: &PackageEntry) -> Vec<Need> {
         let bases = colocated_bases(self, entry);
         if bases.is_empty() {

@@ -36,7 +36,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(100);
 pub(super) struct InitSpec {
     pub name: String,
     pub wiring: Wiring,
-    /// Started and restarted; empty for a node that runs nothing.
+    /// The command that init keeps running; empty for a node that runs nothing.
     pub command: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ pub(super) enum InitReport {
     Failed { reason: String },
 }
 
-/// Runs as pid 1 until it is killed.
+/// Runs as pid 1 until it is killed, or, on a loopback node, as a subreaper until SIGTERM.
 pub fn main(args: &[String]) -> ExitCode {
     match run(*args == INIT_ARGUMENTS[1..]) {
         Ok(()) => ExitCode::SUCCESS,

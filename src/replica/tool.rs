@@ -19,7 +19,7 @@ const DRAIN: Duration = Duration::from_millis(20);
 
 /// The exit status and output of a program.
 pub(super) struct Ran {
-    /// The program's name and first argument.
+    /// The program's name, and its first argument unless that is an option.
     words: String,
     pub code: Option<i32>,
     pub stdout: String,

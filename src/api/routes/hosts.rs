@@ -67,7 +67,7 @@ fn normalized(name: &str) -> String {
 
 async fn check(State(known): State<KnownHosts>, request: Request, next: Next) -> Response {
     let headers = request.headers();
-    // Browsers always send both headers; health checkers that speak HTTP/1.0 send neither.
+    // Browsers always send Host and Accept-Language; health checkers that speak HTTP/1.0 send neither.
     let is_browser = headers.contains_key(ACCEPT_LANGUAGE);
     let host = headers.get(HOST).filter(|host| !host.is_empty());
     if host.is_none_or(|host| host.to_str().is_ok_and(|host| known.accepts(host, is_browser))) {

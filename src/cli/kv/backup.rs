@@ -57,8 +57,8 @@ impl Head {
     }
 }
 
-/// What is needed of the first line to verify a file. The settings are decoded only after the checksum has matched, because
-/// damaged ones can take many times their size in memory.
+/// The fields of [`Head`] that are needed to verify a file. The settings are decoded only after the checksum has
+/// matched, because damaged ones can take many times their size in memory.
 #[derive(Deserialize)]
 struct Outline {
     format: String,

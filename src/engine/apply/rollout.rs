@@ -17,7 +17,8 @@ pub(super) struct Origin {
     undo: Option<Undo>,
 }
 
-/// Called before a definition is replaced. An update that has not begun to take effect can be superseded.
+/// Captures what the package runs before its definition is replaced. Rejects the replacement during a rollout, unless
+/// that rollout has not begun to take effect.
 pub(super) fn origin(state: &State, package: &PackageName) -> Result<Option<Origin>, Rejected> {
     let Some(entry) = state.packages.get(package).filter(|_| state.level >= Level::THIRD) else { return Ok(None) };
     let runs_nowhere = |progress: &&Progress| entry.owner.is_none() && progress.pending == [Target::Owner];
@@ -36,7 +37,7 @@ fn is_running(entry: &PackageEntry) -> bool {
     entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
 }
 
-/// A definition that does not work is not worth restoring.
+/// Whether the current definition works, and is therefore worth restoring if an update fails.
 fn is_healthy(entry: &PackageEntry) -> bool {
     let has_copy = entry.every_node.values().any(|report| report.condition == LocalHealth::Well);
     is_running(entry) && (has_copy || entry.definition.on(On::EveryNode).next().is_none())
@@ -55,7 +56,7 @@ pub(super) fn restart(step: &mut Step, package: &PackageName) -> Result<Reply, R
     Ok(Reply::Done)
 }
 
-/// Called once the new definition is stored.
+/// Begins the rollout of an update or restart. For an update, the new definition must already be stored.
 pub(super) fn begin(step: &mut Step, Origin { from, undo }: Origin, is_restart: bool) {
     let (state, package) = (&mut *step.state, from.name.clone());
     let missed = state.rollouts.remove(&package).map(|last| last.missed).unwrap_or_default();
@@ -78,7 +79,7 @@ fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool
     let is_affected = |on: On| {
         let same_checks = from.on(on).map(|resource| &resource.check).eq(new.on(on).map(|resource| &resource.check));
         let same = same_checks && same_resources(&from.part(on).resources, &new.part(on).resources);
-        // Restarting the copies already moves the promotion and the addresses.
+        // Restarting the copies moves the primary role and the addresses, so these need no restart of their own.
         let moves = |resource: &Resource| resource.is_replicated() || resource.kind.hold().address().is_some();
         let is_covered = on.is_owner() && new.replicated().is_some() && new.on(on).all(moves);
         !same || (is_restart && new.on(on).next().is_some() && !is_covered)
@@ -100,7 +101,7 @@ fn runs_copy(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
     Grounds::everywhere(state, node, entry).is_some_and(|grounds| !grounds.yields())
 }
 
-/// Repeated before each turn, because the owner can change.
+/// Orders the standbys before the owner's node. Called again after each target, because the owner can change.
 fn standbys_first(entry: &PackageEntry, pending: &mut [Target]) {
     for nodes in pending.split_mut(|target| *target == Target::Owner) {
         nodes.sort_by_key(|target| target.node(entry) == Target::Owner.node(entry));
@@ -158,7 +159,7 @@ fn restore(step: &mut Step, progress: &mut Progress) -> bool {
     true
 }
 
-/// Called after every entry: skips targets that are gone, and ends rollouts that have none left.
+/// Called after every accepted command: skips targets that are gone, and ends rollouts that have none left.
 pub(super) fn settle(step: &mut Step) {
     let is_open = |rollout: &Rollout| rollout.progress.is_some() || !rollout.missed.is_empty();
     let open = step.state.rollouts.iter().filter(|(_, rollout)| is_open(rollout));
@@ -166,7 +167,7 @@ pub(super) fn settle(step: &mut Step) {
         let Some(mut rollout) = step.state.rollouts.remove(&package) else { continue };
         let (state, index) = (&*step.state, step.index);
         let Some(entry) = state.packages.get(&package) else { continue };
-        // A node reports only after it has adopted its resources.
+        // A node that reports again has adopted its resources, so its old definition is no longer needed.
         rollout.missed.retain(|node, _| state.nodes.contains_key(node) && !entry.every_node.contains_key(node));
         if let Some(progress) = &mut rollout.progress {
             let current = progress.pending.first().copied();
@@ -183,7 +184,8 @@ pub(super) fn settle(step: &mut Step) {
                 standbys_first(entry, &mut progress.pending);
             }
         }
-        // A new owner starts the previous definition until its turn, so a takeover must still wait for fencing.
+        // Until the rollout reaches `Target::Owner`, even a new owner starts the previous definition. If that
+        // definition needs fencing, a takeover must still wait for it.
         let is_unenforced =
             |progress: &Progress| progress.pending.contains(&Target::Owner) && progress.from.unenforced().is_some();
         if entry.owner.is_some() && rollout.progress.as_ref().is_some_and(is_unenforced) {

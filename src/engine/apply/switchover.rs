@@ -120,7 +120,7 @@ pub(super) fn draining(state: &mut State, node: NodeId) -> bool {
     before != state.switchovers
 }
 
-/// Whether the package has no owner, and is not merely waiting for its bases to restart.
+/// Whether the package has no owner, and is not merely waiting for the packages that it depends on to restart.
 fn is_down(state: &State, entry: &PackageEntry) -> bool {
     let bases = bases(state, entry);
     entry.owner.is_none() && (bases.is_empty() || bases.iter().any(|base| base.owner.is_none()))

@@ -55,7 +55,7 @@ pub enum FenceSaid {
     /// The agent exited.
     Ran {
         code: i32,
-        /// The end of the output, or all of it for metadata, with the device's secrets masked.
+        /// The end of the output with the device's secrets masked, or, for metadata, the beginning of standard output.
         output: String,
     },
     /// The agent was killed or could not be run.

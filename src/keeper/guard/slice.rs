@@ -1,4 +1,4 @@
-//! An open element and `B`, the proven upper bound of its expiry.
+//! Schedules the renewals of one nftables set element, and tracks `B`, the proven upper bound of its expiry.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub struct Renewal {
 /// The result of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewed<S> {
-    /// The element is held.
+    /// The acknowledgement came in time, so the element remains valid.
     Held(S),
     /// The acknowledgement came after the bound. The caller must delete the element immediately and report it.
     Late(S),

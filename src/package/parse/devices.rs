@@ -33,7 +33,8 @@ fn check_lun(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) 
     }
 }
 
-/// Only a node can verify that the group's physical volumes are the preceding LUNs.
+/// Reports a volume group that is repeated or has no earlier lun or drbd resource. Only a node can verify that the
+/// group is really on those devices.
 fn check_group(this: &Named<'_>, earlier: &[Named<'_>], report: &mut Diagnostics) {
     let Some((span, group)) = &this.group else { return };
     if earlier.iter().filter_map(|other| other.group.as_ref()).any(|(_, other)| other == group) {
@@ -67,7 +68,7 @@ fn check_filesystem(this: &Named<'_>, earlier: &[Named<'_>], later: &[Named<'_>]
     let path = |device: &str| uuid::to_path(device).unwrap_or_else(|| device.to_owned());
     let device = &path(device);
     if !device.starts_with('/') {
-        // The resource reports it, and advice about fencing would distract from that.
+        // The resource's parser reports the invalid device; advice about fencing would distract from that error.
         return;
     }
     if earlier.iter().filter_map(|other| other.device.as_ref()).any(|(_, other)| path(other) == *device) {

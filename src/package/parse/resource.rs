@@ -167,7 +167,8 @@ fn kind_of_table(keys: &Keys<'_>) -> Option<&'static Schema> {
         }
         return kind_named(word).or_else(|| kind_of_word(nearest(word, &words())?));
     }
-    // The file must be refused for this key, so it cannot be one that the kind accepts.
+    // Try other products' names for the key `kind`. Skip one that is a valid key of the guessed kind: it would not be
+    // reported as unknown, so the resource would be accepted without `kind`.
     let mut aliases = keys.iter().filter(|(key, _)| foreign::key(foreign::RESOURCE, &["kind"], key).is_some());
     aliases.find_map(|(key, value)| kind_named(value.as_str()?).filter(|kind| !kind.has(key)))
 }

@@ -105,7 +105,7 @@ impl Holder {
         self.extension
     }
 
-    /// Accepts an order if it is meant for this session.
+    /// Accepts the agent's order to begin or end the lease extension, if it is for this session.
     pub(crate) fn receive_order(&mut self, order: Order) {
         if order.session == self.session {
             self.extension.receive(order);
