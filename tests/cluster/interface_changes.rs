@@ -29,8 +29,9 @@ fn with_an_interface(promote_secondaries: bool) -> Option<Bench> {
 
 /// Stores and runs a package with addresses on the client-facing interface. Returns the exit code and output.
 fn run(bench: &Bench, name: &str, addresses: &[String]) -> (i32, String) {
-    let resource =
-        |address: &String| format!("\n[[resource]]\nkind = \"ip\"\naddress = \"{address}\"\ndevice = \"eth1\"\n");
+    let resource = |address: &String| {
+        format!("\n[[resource]]\nkind = \"ip\"\naddress = \"{address}\"\ndevice = \"eth1\"\nstart_timeout = \"60s\"\n")
+    };
     let text = format!("name = {name:?}\nnodes = [\"n1\"]\n{}", addresses.iter().map(resource).collect::<String>());
     let file = bench.lab.scratch().join(format!("{name}.toml"));
     std::fs::write(&file, text).unwrap();

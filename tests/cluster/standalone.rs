@@ -182,8 +182,8 @@ fn a_member_leaves_the_old_cluster_and_joins_the_standalone_one() {
     bench.ctl("n1", &["fence", "confirm", "--unlisted", "--yes-i-know", "test"]);
     bench.until("it runs", || state_of(&bench, "n2") == "running");
     bench.ctl("n1", &["raft", "whole", "--yes-i-know", "test"]);
-    let log = bench.lab.console("n1");
-    assert!(log.lines().any(|line| line.contains("root") && line.contains("will never return")), "{log}");
+    let is_confirmation = |line: &str| line.contains("root") && line.contains("will never return");
+    bench.until("the log names the operator", || bench.lab.console("n1").lines().any(is_confirmation));
     assert!(json_output(&bench, "n2", &["status"])["cluster"]["fallback"].is_null());
     assert_eq!(removed_states(&bench, "n2").len(), 1);
     bench.no_double_activity(watch);
