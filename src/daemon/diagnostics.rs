@@ -38,9 +38,9 @@ const UNIT_DIRS: [&str; 5] = [
 pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
     let (dirs, config) = ([places.state_dir(), places.log_dir()], places.config_file());
     let (free_bytes, settings, files, logs) = tokio::join!(
-        attempt("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
-        attempt("agent.toml", move || settings(&config)),
-        attempt("the files that packages use", move || Ok(checksums(&packages))),
+        read_with_timeout("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
+        read_with_timeout("agent.toml", move || settings(&config)),
+        read_with_timeout("the files that packages use", move || Ok(checksums(&packages))),
         async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
     );
     let errors = [free_bytes.as_ref().err(), settings.as_ref().err(), files.as_ref().err()];
@@ -57,7 +57,7 @@ pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool)
 /// The notification targets in `agent.toml`, whose URLs and arguments are secret.
 pub(super) async fn notify_settings(places: &Places) -> Option<toml::Value> {
     let path = places.config_file();
-    let text = attempt("agent.toml", move || read_config(&path)).await.ok()?;
+    let text = read_with_timeout("agent.toml", move || read_config(&path)).await.ok()?;
     text.parse::<toml::Table>().ok()?.remove("notify")
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn read_files(paths: Vec<String>) -> Vec<String> {
     futures::future::join_all(paths.into_iter().map(read).collect::<Vec<_>>()).await.into_iter().flatten().collect()
 }
 
-async fn attempt<T: Send + 'static>(
+async fn read_with_timeout<T: Send + 'static>(
     what: &str,
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {

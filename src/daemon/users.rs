@@ -3,7 +3,7 @@
 //! They are saved in the run directory, because an agent may restart while LDAP is down.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,6 @@ use tokio::time::timeout;
 
 use crate::atomic_file;
 use crate::blocking;
-use crate::host::own_files;
 use crate::host::users::{UserError, lookup};
 use crate::package::Millis;
 use crate::resource::Credentials;

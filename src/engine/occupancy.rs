@@ -10,9 +10,9 @@ use crate::package::{Package, PackageName};
 /// The load of all nodes. The planner updates it as it decides, so that later decisions account for earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Occupancy<'s> {
-    seats: BTreeMap<&'s PackageName, NodeId>,
+    locations: BTreeMap<&'s PackageName, NodeId>,
     nodes: BTreeMap<NodeId, Load<'s>>,
-    nothing: Load<'s>,
+    empty_load: Load<'s>,
 }
 
 /// The packages and used capacity of one node.
@@ -44,24 +44,24 @@ impl<'s> Occupancy<'s> {
     pub fn put(&mut self, entry: &'s PackageEntry, node: NodeId) {
         let name = &entry.definition.name;
         self.take(name);
-        self.seats.insert(name, node);
+        self.locations.insert(name, node);
         self.nodes.entry(node).or_default().put(entry);
     }
 
     /// Removes a package from its node.
     pub fn take(&mut self, package: &PackageName) {
-        let before = self.seats.remove(package);
+        let before = self.locations.remove(package);
         before.and_then(|node| self.nodes.get_mut(&node)).into_iter().for_each(|load| load.take(package));
     }
 
     /// The node that a package is on, or is planned to move to.
     pub fn seat(&self, package: &PackageName) -> Option<NodeId> {
-        self.seats.get(package).copied()
+        self.locations.get(package).copied()
     }
 
     /// The load of `node`.
     pub fn on(&self, node: NodeId) -> &Load<'s> {
-        self.nodes.get(&node).unwrap_or(&self.nothing)
+        self.nodes.get(&node).unwrap_or(&self.empty_load)
     }
 }
 

@@ -164,7 +164,10 @@ mod tests {
         assert_eq!(schedule.problem(), None);
         calls(&mut schedule, 1, 10, 90, &throttled);
         assert_eq!(calls(&mut schedule, 1, 100, 3600, &throttled), 120);
-        assert_eq!((schedule.must_take(), schedule.problem()), (false, Some("cannot query the provider: throttled")));
+        assert_eq!(
+            (schedule.must_take(), schedule.problem().as_deref()),
+            (false, Some("cannot query the provider: throttled"))
+        );
         calls(&mut schedule, 1, 4000, 1, &Destination::Elsewhere);
         assert!(schedule.must_take() && Marker::ProviderUnconfirmed.marks(&schedule.problem().unwrap()));
     }

@@ -26,9 +26,9 @@ impl CoreWatch {
         slept: impl Fn(T, T) + Clone + Send + 'static,
     ) -> Self {
         let watch = |core| {
-            let (sender, over) = channel();
+            let (sender, stop) = channel();
             let (now, slept) = (now.clone(), slept.clone());
-            let thread = Builder::new().name("stalls".into()).spawn(move || watch_core(core, &over, &now, &slept));
+            let thread = Builder::new().name("stalls".into()).spawn(move || watch_core(core, &stop, &now, &slept));
             thread.ok().map(|thread| (sender, thread))
         };
         Self { threads: cores().into_iter().filter_map(watch).collect() }
@@ -44,11 +44,11 @@ impl Drop for CoreWatch {
     }
 }
 
-fn watch_core<T: Copy>(core: CpuSet, over: &Receiver<()>, now: &impl Fn() -> T, slept: &impl Fn(T, T)) {
+fn watch_core<T: Copy>(core: CpuSet, stop: &Receiver<()>, now: &impl Fn() -> T, slept: &impl Fn(T, T)) {
     prefer_fifo(LEASH_PRIORITY + 1);
     let _ = sched_setaffinity(Pid::from_raw(0), &core);
     let mut last = now();
-    while let Err(RecvTimeoutError::Timeout) = over.recv_timeout(TICK) {
+    while let Err(RecvTimeoutError::Timeout) = stop.recv_timeout(TICK) {
         let at = now();
         slept(last, at);
         last = at;

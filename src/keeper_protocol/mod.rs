@@ -401,7 +401,12 @@ mod tests {
 
     #[test]
     fn the_kill_note_keeps_its_released_wording() {
-        let place = Place { package: "web".parse().unwrap(), token: Token(1), resource: "db".parse().unwrap() };
+        let place = Place {
+            package: "web".parse().unwrap(),
+            token: Token(1),
+            session: SessionId(1),
+            resource: "db".parse().unwrap(),
+        };
         let note = kill_note(&place, Millis::from_secs(5));
         assert_eq!(note, "db did not end within 5s and is killed");
         assert_eq!(killed_resource(&note), Some("db"));

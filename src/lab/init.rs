@@ -113,7 +113,7 @@ fn mounts() -> Result<()> {
 struct Service {
     command: Vec<String>,
     running: Option<Pid>,
-    children: SignalFd,
+    signal_fd: SignalFd,
     delay: TimerFd,
 }
 
@@ -123,9 +123,9 @@ impl Service {
         signals.add(Signal::SIGCHLD);
         signals.extend(is_loopback.then_some(Signal::SIGTERM));
         signals.thread_block()?;
-        let children = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+        let signal_fd = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
         let delay = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK)?;
-        let mut service = Self { command, running: None, children, delay };
+        let mut service = Self { command, running: None, signal_fd, delay };
         service.spawn()?;
         Ok(service)
     }
@@ -145,7 +145,7 @@ impl Service {
         loop {
             let (child, due) = self.wait()?;
             if child {
-                while let Ok(Some(signal)) = self.children.read_signal() {
+                while let Ok(Some(signal)) = self.signal_fd.read_signal() {
                     if signal.ssi_signo == Signal::SIGTERM as u32 {
                         return Ok(());
                     }
@@ -164,8 +164,10 @@ impl Service {
 
     /// Waits for a signal or the restart timer, and returns which of the two are ready.
     fn wait(&self) -> Result<(bool, bool)> {
-        let mut fds =
-            [PollFd::new(self.children.as_fd(), PollFlags::POLLIN), PollFd::new(self.delay.as_fd(), PollFlags::POLLIN)];
+        let mut fds = [
+            PollFd::new(self.signal_fd.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.delay.as_fd(), PollFlags::POLLIN),
+        ];
         match poll(&mut fds, PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno.into()),

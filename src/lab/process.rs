@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{Error, Result};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::io::Result;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;

@@ -175,6 +175,7 @@ pub(crate) mod variables {
 
 #[cfg(test)]
 mod tests {
+    use super::{Secret, variables};
     use crate::package::{Package, Thing, needs, parse, to_toml};
 
     fn program(environment: &str) -> String {

@@ -64,7 +64,7 @@ pub(super) async fn run_reporting(command: &mut Command, on_line: impl Fn(&str))
     let (mut out, mut err) = child.stdout.take().zip(child.stderr.take()).context("the pipes are missing")?;
     let (mut stdout, mut stderr) = (String::new(), String::new());
     let is_drained = tokio::select! {
-        _ = async { tokio::join!(keep(&mut out, &mut stdout, |_| ()), keep(&mut err, &mut stderr, on_line)) } => true,
+        _ = async { tokio::join!(read_tail(&mut out, &mut stdout, |_| ()), read_tail(&mut err, &mut stderr, on_line)) } => true,
         _ = async { (child.wait().await, sleep(DRAIN).await) } => false,
     };
     let code = child.wait().await?.code();
@@ -82,7 +82,7 @@ fn describe(command: &Command) -> String {
     action.map_or_else(|| program.to_string(), |action| format!("{program} {action}"))
 }
 
-async fn keep(from: impl AsyncRead + Unpin, kept: &mut String, on_line: impl Fn(&str)) {
+async fn read_tail(from: impl AsyncRead + Unpin, kept: &mut String, on_line: impl Fn(&str)) {
     let mut lines = BufReader::new(from).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         let line = String::from_utf8_lossy(&line);
@@ -94,5 +94,5 @@ async fn keep(from: impl AsyncRead + Unpin, kept: &mut String, on_line: impl Fn(
 
 /// Passes a daemon's output on to the package's log.
 async fn forward(from: impl AsyncRead + Unpin) {
-    keep(from, &mut String::new(), |line| eprintln!("{line}")).await;
+    read_tail(from, &mut String::new(), |line| eprintln!("{line}")).await;
 }

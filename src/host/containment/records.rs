@@ -1,14 +1,13 @@
 //! Saves the instances in the run directory, so that a restarted agent keeps their evidence and completes their cleanup.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file;
-use crate::host::own_files;
 use crate::resource::inspector::Instances;
 use crate::resource::instance::Instance;
 

@@ -2,11 +2,10 @@
 //! socket does not exist yet.
 
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use crate::atomic_file;
-use crate::host::own_files;
 use crate::host::systemd::Systemd;
 
 /// The status file exists only while the keeper is waiting.

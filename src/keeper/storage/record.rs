@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Task;
 use crate::atomic_file;
-use crate::host::own_files;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 

@@ -3,9 +3,9 @@
 //! The key is written before a certificate is requested, and `node.crt` last, so its presence implies the other files.
 //! Each write syncs a new file, renames it into place and syncs the directory.
 
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::geteuid;
@@ -163,6 +163,9 @@ fn sync_dir(dir: &Path) -> Result<(), IdentityError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
     use super::super::Authority;
     use super::*;
     use crate::engine::{ClusterId, NodeId};

@@ -87,10 +87,10 @@ fn check_fence(
     report: &mut Diagnostics,
 ) {
     // The owner verifies the location of a UUID; see `package::uuid`.
-    let is_searched = device.starts_with(uuid::DIRECTORY) && !matches!(this.unfenced, Some((_, true)));
+    let is_found_by_uuid = device.starts_with(uuid::DIRECTORY) && !matches!(this.unfenced, Some((_, true)));
     let fences = |other: &Named<'_>| {
         let is_on_group = other.group.as_ref().is_some_and(|(_, group)| has_volume(group, device));
-        is_on_group || other.lun.as_ref().is_some_and(|(_, lun)| is_searched || lies_on(device, lun))
+        is_on_group || other.lun.as_ref().is_some_and(|(_, lun)| is_found_by_uuid || lies_on(device, lun))
     };
     let fenced = earlier.iter().any(fences);
     match &this.unfenced {
