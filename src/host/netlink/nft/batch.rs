@@ -29,6 +29,8 @@ pub struct Batch {
     steps: Vec<Step>,
     /// Indexes into `steps` at which the batch may be split.
     seams: Vec<usize>,
+    /// Split only where the socket cannot take more.
+    pub(super) prefers_whole: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -185,7 +187,8 @@ impl Nft {
     /// # Errors
     /// See [`BatchError`].
     pub fn commit_and(&mut self, batch: &Batch, mut each: impl FnMut()) -> Result<(), BatchError> {
-        let max_bytes = TRANSACTION_BYTES.min(self.socket.longest_message());
+        let longest = self.socket.longest_message();
+        let max_bytes = if batch.prefers_whole { longest } else { longest.min(TRANSACTION_BYTES) };
         let mut waiting: Vec<Encoded> = Vec::new();
         let mut length = 0;
         for part in batch.parts(self.kernel) {

@@ -54,9 +54,11 @@ impl Shape {
     }
 
     /// The batch that replaces any existing guard tables with `self`. It adds no lease element, so all addresses end up
-    /// blocked. If the batch is split, each address is blocked from its own transaction onwards.
+    /// blocked. It is one transaction if the socket permits, because a keeper that stalled after the first of several
+    /// would leave addresses unguarded.
     pub fn build(&self) -> Batch {
         let mut batch = Batch::default();
+        batch.prefers_whole = true;
         clear(&mut batch);
         if !self.is_empty() {
             create_tables(&mut batch);
