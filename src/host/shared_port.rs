@@ -164,6 +164,8 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
+    use nix::poll::{PollFd, PollFlags, poll};
+
     use super::super::packets::PacketListener;
     use super::*;
 
@@ -197,6 +199,8 @@ mod tests {
         stream.read_exact(&mut byte).unwrap();
 
         drop(end);
+        // A child that another test has just forked keeps the socket open until it executes.
+        poll(&mut [PollFd::new(node.as_fd(), PollFlags::POLLIN)], 60_000_u16).unwrap();
         assert!(node.receive().unwrap().is_none(), "the holder has ended");
     }
 

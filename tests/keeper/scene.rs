@@ -44,8 +44,14 @@ pub fn scene(body: fn(&Scene)) {
     enter_new_namespaces(&mut command);
     match command.status() {
         Ok(status) => assert!(status.success(), "{test} failed inside its namespaces: {status}"),
-        // EACCES comes from AppArmor, ENOSPC from the sysctls user.max_*_namespaces, EINVAL from a kernel without them.
-        Err(e) if matches!(e.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::ENOSPC | libc::EINVAL)) => {
+        // EACCES comes from AppArmor, EROFS from a read-only /proc, ENOSPC from the sysctls user.max_*_namespaces,
+        // EINVAL from a kernel without them.
+        Err(e)
+            if matches!(
+                e.raw_os_error(),
+                Some(libc::EPERM | libc::EACCES | libc::EROFS | libc::ENOSPC | libc::EINVAL)
+            ) =>
+        {
             test_support::skip!("no namespaces allowed: {e}");
         }
         Err(e) => panic!("cannot run {test} in namespaces: {e}"),

@@ -2,7 +2,7 @@
 //! the record matters only after a keeper crash, not a machine crash.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
