@@ -105,6 +105,10 @@ impl<P: Platform> Backend for Agent<P> {
         events
     }
 
+    fn node_warnings(&self) -> Vec<String> {
+        self.platform.node_warnings()
+    }
+
     fn figures(&self) -> Figures {
         self.platform.figures()
     }

@@ -38,6 +38,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// A random number.
     fn nonce(&self) -> Nonce;
 
+    /// Warnings for `status` that are not in the replicated state.
+    fn node_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// A random key for the datagrams.
     fn datagram_key(&self) -> DatagramKey;
 

@@ -114,6 +114,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// This node's non-replicated status.
     fn local(&self) -> Local;
 
+    /// Warnings for `status` that are not in the replicated state.
+    fn node_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// This node's wall clock.
     fn wall(&self) -> WallMillis;
 

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::admission::Admission;
 use super::calls::Calls;
+use super::connections::{self, Inbox};
 use super::history::{self, HISTORY_DIR, Retention};
 use super::local_api::LocalApi;
 use super::metrics::TimedDisk;
@@ -118,9 +119,11 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         }
         None => Listener::bind(start.listen)?,
     };
+    let (inbox, received) = Inbox::new();
+    let tracking = tokio::spawn(connections::track(agent.clone(), peers_too.clone(), received));
     let services = PortServices {
         admits: admits(&agent),
-        peers: Arc::new(Calls(agent.clone())),
+        peers: Arc::new(Calls { agent: agent.clone(), connections: inbox }),
         join: Arc::new(Admission { agent: agent.clone(), address: start.listen, secret: start.places.secret_file() }),
         router,
     };
@@ -161,6 +164,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
     }
     agent.consensus.end_watches(WATCHES_END_WITHIN).await;
     serving.abort();
+    tracking.abort();
     drop(plain);
     rotating.abort();
     history_task.abort();

@@ -8,6 +8,7 @@
 
 mod admission;
 mod calls;
+mod connections;
 mod diagnostics;
 mod history;
 mod local_api;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
+use super::connections::Warnings;
 use super::diagnostics;
 use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
@@ -64,6 +65,7 @@ pub(super) struct HostPlatform {
     measuring: Arc<tokio::sync::Mutex<()>>,
     figures: Figures,
     notify: Arc<[Target]>,
+    pub(super) warnings: Warnings,
 }
 
 impl HostPlatform {
@@ -84,6 +86,7 @@ impl HostPlatform {
             measuring,
             figures,
             notify,
+            warnings: Warnings::default(),
         }
     }
 }
@@ -268,6 +271,10 @@ impl Platform for HostPlatform {
 
     async fn ping(&self, address: std::net::IpAddr) -> bool {
         crate::host::ping::answers(address, self.nonce().0).await
+    }
+
+    fn node_warnings(&self) -> Vec<String> {
+        self.warnings.all()
     }
 
     fn pressure(&self) -> Option<String> {

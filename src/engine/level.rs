@@ -110,6 +110,7 @@ const KINDS: [(&str, Level); 15] = [
 fn resource_level(resource: &Resource) -> Level {
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
         || resource.kind.is_persistent()
+        || resource.kind.disables_tickles()
         || resource.kind.verification().is_some()
     {
         return Level::FOURTH;

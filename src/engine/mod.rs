@@ -15,6 +15,7 @@
 //! - [`replication`]: the in-sync set of replicated resources.
 //! - `rollout`: updates and restarts of running packages.
 //! - [`interfaces`]: failed network interfaces and address conflicts.
+//! - `connections`: the TCP connections that a new owner ends with tickle ACKs.
 //! - `steering`: route metrics, and the schedule of calls to a cloud provider.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
@@ -34,6 +35,7 @@ pub mod check;
 pub mod codec;
 pub mod command;
 mod compat;
+pub(crate) mod connections;
 pub(crate) mod containment;
 pub mod dependencies;
 pub mod event;

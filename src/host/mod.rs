@@ -60,6 +60,7 @@ pub mod shared_port;
 pub mod stalls;
 pub mod systemd;
 pub mod tap;
+pub(crate) mod tickle;
 pub mod timed;
 pub mod units;
 pub mod users;

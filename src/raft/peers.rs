@@ -30,6 +30,8 @@ pub enum PeerCall {
     ReadIndex = 8,
     /// Raft: asks the leader for its applied index, without having a majority confirm its leadership.
     LedIndex = 9,
+    /// An owner's TCP connections, for a standby's agent. Requires level 4.
+    Connections = 10,
 }
 
 impl TryFrom<u8> for PeerCall {
@@ -45,6 +47,7 @@ impl TryFrom<u8> for PeerCall {
             7 => Self::Ask,
             8 => Self::ReadIndex,
             9 => Self::LedIndex,
+            10 => Self::Connections,
             other => return Err(other),
         })
     }

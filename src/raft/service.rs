@@ -40,7 +40,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             PeerCall::Propose => encode(&self.forwarded(&body, now).await),
             PeerCall::ReadIndex => answer(self.read_for(&body).await),
             PeerCall::LedIndex => answer(self.led_index()),
-            PeerCall::Ask => answer::<()>(Err("this request is for the agent, not for Raft".to_owned())),
+            PeerCall::Ask | PeerCall::Connections => {
+                answer::<()>(Err("this request is for the agent, not for Raft".to_owned()))
+            }
         }
     }
 

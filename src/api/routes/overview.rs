@@ -62,13 +62,14 @@ struct CacheKey {
     local: Local,
     notes: Vec<Note>,
     waits: Option<String>,
+    warnings: Vec<String>,
     /// Seconds since each agent last responded to the leader, capped at `AGENT_GONE_AFTER`.
     heard: Vec<(NodeId, Option<u64>)>,
 }
 
 impl CacheKey {
     fn of(applied: LogIndex, known: &NodeInputs) -> Self {
-        let NodeInputs { local, raft, notes, stale, waits, leader } = known;
+        let NodeInputs { local, raft, notes, stale, waits, warnings, leader } = known;
         // The remaining lease time changes constantly; only whether it is zero matters.
         let left = Millis(u64::from(local.lease.left > Millis(0)));
         let lease = LeaseView { left, ..local.lease.clone() };
@@ -87,6 +88,7 @@ impl CacheKey {
             local: Local { lease, ..local.clone() },
             notes: notes.clone(),
             waits: waits.clone(),
+            warnings: warnings.clone(),
             heard,
         }
     }
@@ -99,6 +101,7 @@ struct NodeInputs {
     notes: Vec<Note>,
     stale: bool,
     waits: Option<String>,
+    warnings: Vec<String>,
     leader: Option<RaftStatus>,
 }
 
@@ -108,7 +111,7 @@ impl NodeInputs {
         let stale = !has_leader_contact(backend, &raft);
         let waits = if stale { None } else { timeout(LEADER_TIMEOUT, backend.change_waits()).await.ok().flatten() };
         let leader = if stale { None } else { timeout(LEADER_TIMEOUT, backend.leaders_raft()).await.ok().flatten() };
-        Self { local, raft, notes, stale, waits, leader }
+        Self { local, raft, notes, stale, waits, warnings: backend.node_warnings(), leader }
     }
 }
 
@@ -149,12 +152,12 @@ pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
 }
 
 fn overview_of<D: Backend>(backend: &D, known: &NodeInputs) -> (LogIndex, Overview) {
-    let NodeInputs { local, raft, notes, stale, waits, leader } = known;
+    let NodeInputs { local, raft, notes, stale, waits, warnings, leader } = known;
     let stale = *stale;
     backend.read(|state| {
         let cluster = state.cluster.as_ref();
-        let cluster =
-            cluster.map(|cluster| cluster_status(state, cluster, raft, local, leader.as_ref(), waits.clone()));
+        let cluster = cluster
+            .map(|cluster| cluster_status(state, cluster, raft, local, leader.as_ref(), waits.clone(), warnings));
         let views = state.packages.keys().filter_map(|name| view(state, name, notes));
         let packages: Vec<PackageSummary> = views.map(PackageSummary::of).collect();
         let headline = Headline::of(cluster.as_ref(), &packages, stale);

@@ -47,10 +47,9 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     // keeper is unresponsive.
     let leader = if stale { None } else { backend.leaders_raft().await };
     let answer = backend.read(|state| Status {
-        cluster: state
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster_status(state, cluster, &raft, &local, leader.as_ref(), waits.clone())),
+        cluster: state.cluster.as_ref().map(|cluster| {
+            cluster_status(state, cluster, &raft, &local, leader.as_ref(), waits.clone(), &backend.node_warnings())
+        }),
         removed: None,
         local: local.clone(),
         node: backend.node_name(),
@@ -113,6 +112,7 @@ pub(super) fn cluster_status(
     local: &Local,
     leader: Option<&RaftStatus>,
     waits: Option<String>,
+    node_warnings: &[String],
 ) -> ClusterStatus {
     let answering = leader.map(|leader| answering(cluster, leader)).unwrap_or_default();
     let unresponsive_agents = leader.map(|leader| unresponsive_agents(state, local, leader)).unwrap_or_default();
@@ -151,7 +151,11 @@ pub(super) fn cluster_status(
         term: raft.term,
         survives,
         lease_sets_changing: state.lease_sets.len() > 1,
-        warnings: warnings(state, raft, local, &answering).into_iter().chain(messages).collect(),
+        warnings: warnings(state, raft, local, &answering)
+            .into_iter()
+            .chain(messages)
+            .chain(node_warnings.to_vec())
+            .collect(),
         change_waits: waits,
         level: state.level,
         standalone: state.standalone.clone(),

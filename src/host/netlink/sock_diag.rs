@@ -1,8 +1,11 @@
-//! Destroys the sockets of an address, so that their peers get a reset instead of waiting for a timeout.
+//! Lists TCP connections.
+//!
+//! Also destroys the sockets of an address, so that their peers get a reset instead of waiting for a timeout.
 //!
 //! Listening sockets are kept: a program must continue to accept connections after its address is restarted in place.
 
-use std::net::IpAddr;
+use std::cell::RefCell;
+use std::net::{IpAddr, SocketAddr};
 
 use netlink_packet_core::{NetlinkPayload, NetlinkSerializable};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags};
@@ -55,6 +58,34 @@ pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
     Ok(done)
 }
 
+/// Visits the local and the remote end of every TCP connection whose peer may still wait for data.
+pub(crate) fn each_connection(visit: impl FnMut(SocketAddr, SocketAddr)) -> Result<(), NetlinkError> {
+    let states = StateFlags::ESTABLISHED | StateFlags::CLOSE_WAIT | StateFlags::FIN_WAIT1 | StateFlags::LAST_ACK;
+    let visit = RefCell::new(visit);
+    Socket::open(Protocol::SockDiag)?.dump_as("list sockets", &EveryTcp(states), |message| {
+        if let Some((local, remote)) = endpoints(message.payload) {
+            visit.borrow_mut()(local, remote);
+        }
+        Vec::<()>::new()
+    })?;
+    Ok(())
+}
+
+/// Reads only the addresses of a `struct inet_diag_msg`, because this runs for every socket once a second.
+fn endpoints(message: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let is_ipv4 = *message.first()? == FAMILIES[0];
+    let endpoint = |port_at: usize, address_at: usize| {
+        let port = u16::from_be_bytes(*message.get(port_at..)?.first_chunk()?);
+        let bytes = message.get(address_at..)?;
+        let address = match is_ipv4 {
+            true => IpAddr::from(*bytes.first_chunk::<4>()?),
+            false => IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+        };
+        Some(SocketAddr::new(address, port))
+    };
+    endpoint(4, 8).zip(endpoint(6, 24))
+}
+
 /// The socket states that have a connection.
 fn connected() -> StateFlags {
     StateFlags::all() - StateFlags::LISTEN - StateFlags::CLOSE - StateFlags::TIME_WAIT
@@ -63,7 +94,7 @@ fn connected() -> StateFlags {
 /// Lists both address families in one request. Each request walks the kernel's whole hash table, which takes
 /// milliseconds even with few sockets.
 fn every_tcp(socket: &mut Socket) -> Result<Vec<InetResponse>, NetlinkError> {
-    socket.dump_as("list sockets", &EveryTcp, |message| read(message).into_iter().collect())
+    socket.dump_as("list sockets", &EveryTcp(connected()), |message| read(message).into_iter().collect())
 }
 
 fn every_udp(socket: &mut Socket, family: u8) -> Result<Vec<InetResponse>, NetlinkError> {
@@ -81,8 +112,8 @@ fn read(message: &KernelMessage<'_>) -> Option<InetResponse> {
 }
 
 /// The legacy request `TCPDIAG_GETSOCK` (`struct inet_diag_req`), which covers all address families.
-#[derive(Clone, Copy, Debug)]
-struct EveryTcp;
+#[derive(Clone, Debug)]
+struct EveryTcp(StateFlags);
 
 impl NetlinkSerializable for EveryTcp {
     fn message_type(&self) -> u16 {
@@ -96,7 +127,7 @@ impl NetlinkSerializable for EveryTcp {
     fn serialize(&self, buffer: &mut [u8]) {
         const STATES_AT: usize = 52;
         buffer.fill(0);
-        buffer[STATES_AT..STATES_AT + 4].copy_from_slice(&connected().bits().to_ne_bytes());
+        buffer[STATES_AT..STATES_AT + 4].copy_from_slice(&self.0.bits().to_ne_bytes());
     }
 }
 

@@ -56,9 +56,12 @@ impl Lane {
     fn of(call: PeerCall) -> Self {
         match call {
             PeerCall::Append | PeerCall::Vote | PeerCall::PreVote | PeerCall::Transfer => Lane::Consensus,
-            PeerCall::Snapshot | PeerCall::Propose | PeerCall::Ask | PeerCall::ReadIndex | PeerCall::LedIndex => {
-                Lane::Work
-            }
+            PeerCall::Snapshot
+            | PeerCall::Propose
+            | PeerCall::Ask
+            | PeerCall::Connections
+            | PeerCall::ReadIndex
+            | PeerCall::LedIndex => Lane::Work,
         }
     }
 

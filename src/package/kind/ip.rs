@@ -43,6 +43,13 @@ pub static SCHEMA: Schema = Schema {
             "none",
             "routes that use the address as their source",
         ),
+        Field::new(
+            "tickle",
+            "true or false",
+            "`true`",
+            "end the [connections of waiting clients](../guides/clients.md) after a failover",
+        )
+        .live(),
     ],
     has_processes: false,
     asks_itself: false,

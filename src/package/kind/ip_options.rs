@@ -1,4 +1,4 @@
-//! The keys `announce`, `label` and `routes` of kind `ip`.
+//! The keys `announce`, `label`, `routes` and `tickle` of kind `ip`.
 //!
 //! They wrap [`IpResource`], because a new field in that public struct would break the programs that construct it.
 
@@ -60,6 +60,8 @@ pub struct IpOptions {
     /// The package's key; see `package::ping`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) ping: Vec<IpAddr>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) no_tickle: bool,
 }
 
 impl IpOptions {
@@ -105,6 +107,11 @@ impl Kind {
         self.ip_options().is_some_and(|options| options.announce == Announce::Route)
     }
 
+    /// Whether it is an address with `tickle = false`.
+    pub(crate) fn disables_tickles(&self) -> bool {
+        self.ip_options().is_some_and(|options| options.no_tickle)
+    }
+
     /// The program that holds the route of an address with `announce = "route"`.
     pub(crate) fn route_holder(&self) -> Option<Self> {
         let Self::IpWithOptions(it) = self else { return None };
@@ -124,7 +131,7 @@ impl Kind {
 
 impl Spec for IpWithOptions {
     fn values(&self) -> Vec<(&'static str, Value)> {
-        let IpOptions { announce, label, routes, ping: _ } = &self.options;
+        let IpOptions { announce, label, routes, ping: _, no_tickle } = &self.options;
         let mut values = self.ip.values();
         let word = Announce::ALL.into_iter().find(|(one, _)| one == announce && !one.is_arp());
         values.extend(word.map(|(_, word)| ("announce", word.into())));
@@ -134,6 +141,7 @@ impl Spec for IpWithOptions {
             Value::Table([("to".to_owned(), route.to.to_string().into())].into_iter().chain(via).collect())
         };
         values.extend((!routes.is_empty()).then(|| ("routes", Value::Array(routes.iter().map(table).collect()))));
+        values.extend(no_tickle.then(|| ("tickle", false.into())));
         values
     }
 
@@ -166,6 +174,7 @@ pub(super) fn read(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagno
         label: label(keys, address, report),
         routes: routes(keys, address, report),
         ping: Vec::new(),
+        no_tickle: !keys.truth("tickle", true, report),
     }
 }
 

@@ -35,7 +35,7 @@ impl PeerService for Reader {
             PeerCall::Snapshot => reads::<SnapshotPart>(&body),
             PeerCall::Transfer => reads::<Transfer>(&body),
             PeerCall::Propose => reads::<Entry>(&body),
-            PeerCall::Ask | PeerCall::ReadIndex | PeerCall::LedIndex => reads::<Millis>(&body),
+            PeerCall::Ask | PeerCall::Connections | PeerCall::ReadIndex | PeerCall::LedIndex => reads::<Millis>(&body),
         };
         self.understood.fetch_or(understood, Ordering::Relaxed);
         body

@@ -1,0 +1,57 @@
+//! Sends tickle ACKs; see `engine::connections`.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::nd::internet_checksum;
+use crate::engine::connections::Connection;
+
+/// The packets per call of [`send`]. Packets for a dead neighbour occupy their socket's buffer for seconds, so each
+/// batch has its own socket and must fit into its buffer.
+pub(crate) const BATCH: usize = 128;
+/// Sequence and acknowledgement numbers. Any pair works without a firewall. Linux's connection tracking passes only numbers
+/// that are behind the connection's own, which is true of one of these pairs.
+pub(crate) const NUMBERS: [[u32; 2]; 4] = [[0, 0], [0, 1 << 31], [1 << 31, 0], [1 << 31, 1 << 31]];
+const HEADER_BYTES: u8 = 20;
+const TCP: u8 = 6;
+const ACK: u8 = 0x10;
+
+/// Sends one tickle per connection and pair of numbers, without blocking. Returns the first error after trying them all.
+pub(crate) fn send(from: IpAddr, connections: &[Connection], numbers: &[[u32; 2]]) -> io::Result<()> {
+    let source = SocketAddr::new(from, 0);
+    let socket = Socket::new(Domain::for_address(source), Type::RAW.nonblocking(), Some(Protocol::TCP))?;
+    socket.bind(&source.into())?;
+    let mut result = Ok(());
+    for connection in connections {
+        let client = SocketAddr::new(connection.client, 0).into();
+        // The local firewall may refuse some of the pairs.
+        let sent = numbers.iter().map(|pair| socket.send_to(&segment(from, connection, *pair), &client).map(drop));
+        result = result.and(sent.reduce(Result::or).unwrap_or(Ok(())));
+    }
+    result
+}
+
+fn segment(
+    from: IpAddr,
+    connection: &Connection,
+    [sequence, acknowledgement]: [u32; 2],
+) -> [u8; HEADER_BYTES as usize] {
+    let mut header = [0; HEADER_BYTES as usize];
+    header[0..2].copy_from_slice(&connection.local_port.to_be_bytes());
+    header[2..4].copy_from_slice(&connection.client_port.to_be_bytes());
+    header[4..8].copy_from_slice(&sequence.to_be_bytes());
+    header[8..12].copy_from_slice(&acknowledgement.to_be_bytes());
+    header[12] = (HEADER_BYTES / 4) << 4;
+    header[13] = ACK;
+    header[14..16].copy_from_slice(&1024_u16.to_be_bytes());
+    // Zeros and the order of words do not affect the checksum, so this pseudo-header serves both families.
+    let [source, destination] = [from, connection.client].map(|address| match address {
+        IpAddr::V4(address) => address.to_ipv6_compatible().octets(),
+        IpAddr::V6(address) => address.octets(),
+    });
+    let checksum = internet_checksum(&[&source[..], &destination, &[0, TCP, 0, HEADER_BYTES], &header].concat());
+    header[16..18].copy_from_slice(&checksum.to_be_bytes());
+    header
+}
