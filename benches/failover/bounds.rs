@@ -1,6 +1,7 @@
 //! The limit for each fault. The docs and the README claim no more than this.
 
 use pkgctl::engine::Profile;
+use pkgctl::lab::WaitingClients;
 use pkgctl::lab::demo::fault::Fault;
 
 use crate::report::Series;
@@ -17,6 +18,8 @@ const HANDLING_MS: f64 = 50.0;
 const ADDRESS_MS: f64 = 15.0;
 /// From the return of the network to the first answer, after a loss of quorum.
 const RESTART_MS: f64 = 500.0;
+/// From the service's return to the end of up to 200 waiting connections, in every run.
+const WAITING_MS: f64 = 1000.0;
 
 /// The requirement that a series must meet.
 pub enum Bound {
@@ -51,6 +54,16 @@ pub fn missed(series: &Series) -> Vec<String> {
     let bad = series.runs.iter().filter(|run| !run.outcome.good).count();
     if bad > 0 {
         missed.push(format!("{bad} runs were not healed as they should have been, or two nodes acted"));
+    }
+    for run in series.waiting() {
+        let is_timed = run.connections <= WaitingClients::DEFAULT;
+        match run.all_ended_after {
+            None => missed.push(run.to_string()),
+            Some(after) if is_timed && ms(after) > WAITING_MS => {
+                missed.push(format!("{run}, more than {WAITING_MS} ms"))
+            }
+            Some(_) => {}
+        }
     }
     match bound(series) {
         Bound::Outage(limit) => {

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use pkgctl::lab::verdict::{FaultWindow, judge};
-use pkgctl::lab::{Lab, LabNode, LabSpec, Moment, Observer, PROBE_EVERY, ProbeResult, floating_address};
+use pkgctl::lab::{
+    Lab, LabNode, LabSpec, Moment, Observer, PROBE_EVERY, ProbeResult, WaitingClients, WaitingOutcome, floating_address,
+};
 
 use crate::awake::Awake;
 use crate::run::ms;
@@ -28,8 +30,15 @@ fn command(place: &LabNode) -> Vec<String> {
     ["/bin/sh", "-c", script, &binary, &PORT.to_string(), &place.name, &disk, PROGRAM].map(str::to_owned).to_vec()
 }
 
-/// The outage in milliseconds after each power loss of the master.
-pub fn outages(runs: u32) -> Result<Vec<f64>> {
+/// The results of each power loss of the master.
+#[derive(Default)]
+pub struct Baseline {
+    /// In milliseconds.
+    pub outages: Vec<f64>,
+    pub waiting: Vec<WaitingOutcome>,
+}
+
+pub fn measure(runs: u32, connections: usize) -> Result<Baseline> {
     ensure!(Path::new(PROGRAM).exists(), "{PROGRAM} is not installed");
     let lab = Lab::build(LabSpec::new(env!("CARGO_BIN_EXE_pkgctl"), &NODES).command(command).powered_off())?;
     let address = floating_address(0);
@@ -43,10 +52,21 @@ pub fn outages(runs: u32) -> Result<Vec<f64>> {
         lab.power_on(node)?;
     }
     let _awake = Awake::keep();
-    (0..runs).map(|run| once(&lab, (address, PORT).into(), SERVES_FOR + STAGGER * run)).collect()
+    let mut baseline = Baseline::default();
+    for run in 0..runs {
+        let (outage, waiting) = once(&lab, (address, PORT).into(), SERVES_FOR + STAGGER * run, connections)?;
+        baseline.outages.push(outage);
+        baseline.waiting.extend(waiting);
+    }
+    Ok(baseline)
 }
 
-fn once(lab: &Lab, target: SocketAddr, serves_for: Duration) -> Result<f64> {
+fn once(
+    lab: &Lab,
+    target: SocketAddr,
+    serves_for: Duration,
+    connections: usize,
+) -> Result<(f64, Option<WaitingOutcome>)> {
     let (observer, begun) = (Observer::start(lab, target)?, Moment::now());
     let owner = |since: Moment| match observer.wait_for_answer(since, WITHIN, |_| true).map(|probe| probe.result) {
         Some(ProbeResult::Answered(reply)) => Ok(reply.node),
@@ -54,12 +74,19 @@ fn once(lab: &Lab, target: SocketAddr, serves_for: Duration) -> Result<f64> {
     };
     owner(begun)?;
     observer.wait_for(serves_for, |_| None::<()>);
+    let clients = (connections > 0).then(|| WaitingClients::open(lab, target, connections)).transpose()?;
     let from = Moment::now();
     let master = owner(from)?;
     let at = lab.power_off(&master)?;
-    observer.wait_for_answer(at, WITHIN, |reply| reply.node != master).context("the backup did not take over")?;
+    let returned =
+        observer.wait_for_answer(at, WITHIN, |reply| reply.node != master).context("the backup did not take over")?;
     let window = FaultWindow { at, owner: master.clone(), from, to: Moment::now() };
     let outage = ms(judge(&window, &observer.finish(), &[], PROBE_EVERY).outage);
     eprintln!("keepalived power-off: outage {outage:.1} ms");
-    lab.power_on(&master).map(|_| outage).map_err(Into::into)
+    let waiting = clients.map(|clients| clients.finish(returned.ended));
+    if let Some(waiting) = waiting {
+        eprintln!("keepalived power-off: {waiting}");
+    }
+    lab.power_on(&master)?;
+    Ok((outage, waiting))
 }

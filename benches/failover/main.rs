@@ -2,12 +2,13 @@
 //! JSON; `--check` compares the results with the documented bounds.
 //!
 //! `cargo bench --bench failover -- --runs 10 --check`. One lab at a time; a full run of all profiles takes about
-//! twenty minutes.
+//! half an hour.
 //!
 //! - `run`: one fault, with the phases that the cluster's ledger records.
 //! - `program_times`: the program's own start and stop times.
 //! - `awake`: keeps the cores from sleeping.
 //! - `bounds`, `statistics`, `report`: the limits, the medians and the output.
+//! - `waiting`: the results of clients that wait on open connections.
 //! - `keepalived`: the baseline.
 //! - `load`: false failovers under load.
 
@@ -19,14 +20,17 @@ mod program_times;
 mod report;
 mod run;
 mod statistics;
+mod waiting;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
 use pkgctl::engine::Profile;
+use pkgctl::lab::WaitingClients;
 use pkgctl::lab::demo::DemoProfile;
 use pkgctl::lab::demo::cluster::DemoCluster;
 use pkgctl::lab::demo::fault::Fault;
@@ -47,13 +51,17 @@ struct Arguments {
     /// Only this profile; may be given several times
     #[arg(long, value_enum)]
     profile: Vec<DemoProfile>,
+    /// Connections that wait for a reply when the owner loses its lease, from 0 to 10000
+    #[arg(long, value_name = "CONNECTIONS", default_value_t = WaitingClients::DEFAULT)]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(0..=WaitingClients::MAX as u64))]
+    waiting: usize,
     /// Inject no faults, but saturate the CPU and the disk for this long; a failover is a failure
-    #[arg(long, value_name = "MINUTES", conflicts_with_all = ["runs", "fault", "json"])]
+    #[arg(long, value_name = "MINUTES", conflicts_with_all = ["runs", "fault", "waiting", "json"])]
     load: Option<u64>,
     /// Print JSON for machines as the last line
     #[arg(long)]
     json: bool,
-    /// Fail when a median misses its bound
+    /// Fail when a median misses its bound, or a waiting connection hangs (with up to 200: for over 1 s)
     #[arg(long)]
     check: bool,
     /// Given by `cargo bench`; without it nothing is measured
@@ -89,19 +97,20 @@ fn measure(arguments: &Arguments) -> Result<bool> {
     let mut all = Vec::new();
     for profile in profiles {
         match build(profile.into()) {
-            Ok(cluster) => all.extend(series(&cluster, profile.into(), &faults, arguments.runs)?),
+            Ok(cluster) => all.extend(series(&cluster, profile.into(), &faults, arguments)?),
             // Unless profiles were requested, skip one that this machine cannot run.
             Err(error) if !asked && profile != DemoProfile::Default => eprintln!("failover: left out: {error:#}"),
             Err(error) => return Err(error),
         }
     }
-    let peer = faults.contains(&Fault::PowerOff).then(|| keepalived::outages(arguments.runs));
+    let peer = faults.contains(&Fault::PowerOff).then(|| keepalived::measure(arguments.runs, arguments.waiting));
     let peer =
         peer.and_then(|peer| peer.inspect_err(|error| eprintln!("failover: keepalived left out: {error:#}")).ok());
     let missed = report::tables(&all, arguments.check);
-    peer.iter().for_each(|outages| report::keepalived(&all, outages));
+    peer.iter().for_each(|peer| report::keepalived(&all, &peer.outages));
+    report::waiting_clients(&all, peer.as_ref());
     if arguments.json {
-        report::json(&all, peer.as_deref(), missed);
+        report::json(&all, peer.as_ref(), missed);
     }
     Ok(missed == 0)
 }
@@ -111,7 +120,8 @@ fn build(profile: Profile) -> Result<DemoCluster> {
     DemoCluster::build(binary, &["n1", "n2", "n3"], profile, &|text| eprintln!("{}: {text}", profile.word()))
 }
 
-fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], runs: u32) -> Result<Vec<Series>> {
+fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], arguments: &Arguments) -> Result<Vec<Series>> {
+    let runs = arguments.runs;
     let program =
         program_times::measure(env!("CARGO_BIN_EXE_pkgctl").as_ref()).context("cannot time the program by itself")?;
     let scheduling = cluster.scheduling()?;
@@ -120,7 +130,8 @@ fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], runs: u32) 
     for fault in faults {
         let mut done = Vec::new();
         for number in 1..=runs {
-            let run = run::once(cluster, *fault).with_context(|| format!("run {number} of {}", fault.word()))?;
+            let run = run::once(cluster, *fault, arguments.waiting)
+                .with_context(|| format!("run {number} of {}", fault.word()))?;
             eprintln!("{} {} {number}/{runs}: {}", profile.word(), fault.word(), run.line());
             done.push(run);
         }

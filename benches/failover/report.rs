@@ -2,13 +2,16 @@
 
 use pkgctl::cli::print_table;
 use pkgctl::engine::Profile;
+use pkgctl::lab::WaitingOutcome;
 use pkgctl::lab::demo::fault::Fault;
 use serde_json::{Map, Value, json};
 
 use crate::bounds::{self, Bound};
+use crate::keepalived::Baseline;
 use crate::program_times::ProgramTimes;
 use crate::run::{PHASES, Run, ms};
 use crate::statistics::{median, range};
+use crate::waiting;
 
 /// All runs of one fault under one profile.
 pub struct Series {
@@ -22,6 +25,10 @@ pub struct Series {
 impl Series {
     pub fn outages(&self) -> Vec<f64> {
         self.runs.iter().map(|run| ms(run.outcome.verdict.outage)).collect()
+    }
+
+    pub fn waiting(&self) -> Vec<WaitingOutcome> {
+        self.runs.iter().filter_map(|run| run.waiting).collect()
     }
 
     fn worst(&self, of: impl Fn(&Run) -> f64) -> f64 {
@@ -95,10 +102,29 @@ pub fn keepalived(all: &[Series], outages: &[f64]) {
     }
 }
 
+/// Prints a table of the series that had waiting clients.
+pub fn waiting_clients(all: &[Series], keepalived: Option<&Baseline>) {
+    let ours = |series: &Series| waiting::row(series.profile.word(), series.fault.word(), &series.waiting());
+    let theirs = keepalived.and_then(|peer| waiting::row("keepalived", Fault::PowerOff.word(), &peer.waiting));
+    let rows: Vec<_> = all.iter().filter_map(ours).chain(theirs).collect();
+    if rows.is_empty() {
+        return;
+    }
+    println!();
+    print_table(&waiting::HEAD, &rows);
+    println!("\nENDED: in the worst run. Times are from the service's return to the end of the last connection.");
+}
+
 /// Prints all results as one line, including each run's outage.
-pub fn json(all: &[Series], keepalived: Option<&[f64]>, missed: usize) {
+pub fn json(all: &[Series], keepalived: Option<&Baseline>, missed: usize) {
     let series: Vec<Value> = all.iter().map(one).collect();
-    println!("{}", json!({"ok": missed == 0, "series": series, "keepalived_outages_ms": keepalived}));
+    let report = json!({
+        "ok": missed == 0,
+        "series": series,
+        "keepalived_outages_ms": keepalived.map(|peer| &peer.outages),
+        "keepalived_waiting_clients": keepalived.map(|peer| waiting::json(&peer.waiting)),
+    });
+    println!("{report}");
 }
 
 fn one(series: &Series) -> Value {
@@ -121,6 +147,7 @@ fn one(series: &Series) -> Value {
         "own_stall_ms": series.worst(|run| ms(run.outcome.verdict.stall)),
         "program_start_ms": series.program.start,
         "program_stop_ms": series.program.stop,
+        "waiting_clients": waiting::json(&series.waiting()),
         "missed": bounds::missed(series),
     })
 }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use pkgctl::lab::WaitingOutcome;
 use pkgctl::lab::demo::cluster::DemoCluster;
 use pkgctl::lab::demo::fault::{self, Fault, FaultOutcome};
 use serde_json::Value;
@@ -16,6 +17,7 @@ pub const PHASES: [&str; 5] = ["noticed", "agreed", "committed", "answering", "r
 /// The result of one fault and the recovery from it.
 pub struct Run {
     pub outcome: FaultOutcome,
+    pub waiting: Option<WaitingOutcome>,
     /// Milliseconds from the fault to each of [`PHASES`]; none where there is no such phase.
     pub phases: [Option<f64>; 5],
 }
@@ -25,16 +27,17 @@ impl Run {
     pub fn line(&self) -> String {
         let (verdict, good) = (&self.outcome.verdict, if self.outcome.good { "" } else { ", NOT HEALED AS IT SHOULD" });
         let (outage, stall) = (ms(verdict.outage), ms(verdict.stall));
-        format!("outage {outage:.1} ms, {} probes failed, own stall {stall:.1} ms{good}", verdict.failed)
+        let waiting = self.waiting.map_or_else(String::new, |waiting| format!("; {waiting}"));
+        format!("outage {outage:.1} ms, {} probes failed, own stall {stall:.1} ms{good}{waiting}", verdict.failed)
     }
 }
 
 /// Injects a fault and undoes it.
-pub fn once(cluster: &DemoCluster, fault: Fault) -> Result<Run> {
-    let outcome = fault::run(cluster, fault, &|_| ())?;
+pub fn once(cluster: &DemoCluster, fault: Fault, connections: usize) -> Result<Run> {
+    let (outcome, waiting) = fault::run_with_waiting(cluster, fault, connections, &|_| ())?;
     let answering = outcome.verdict.first_other.map(ms);
     let [noticed, agreed, committed, running] = from_ledger(&cluster.ledger()?, outcome.at.wall());
-    Ok(Run { phases: [noticed, agreed, committed, answering, running], outcome })
+    Ok(Run { phases: [noticed, agreed, committed, answering, running], outcome, waiting })
 }
 
 pub fn ms(time: Duration) -> f64 {

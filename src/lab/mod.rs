@@ -16,6 +16,7 @@
 //! - `enter` (`pkgctl lab-enter`) runs a command inside a node.
 //! - `program` (`pkgctl demo-program`) is what a package runs in the lab; it records heartbeats in a shared map.
 //! - `probe` (`pkgctl lab-observe`) is the outside client; [`Observer`] drives it.
+//! - [`WaitingClients`] hold connections open across a fault, and measure when they end.
 //! - `unleased` (`pkgctl lab-unleased`) is a node that does not enforce leases, to test split-brain detection.
 //! - [`demo`] (`pkgctl demo`) injects faults into a real cluster and reports the downtime.
 //! - [`Crowd`] creates many packages. [`SharedDisk`] is storage that all nodes see.
@@ -60,6 +61,7 @@ mod testbed;
 mod unleased;
 mod userns;
 pub mod verdict;
+mod waiting;
 mod writer;
 
 pub use crate::lab::compat::in_lab::*;
@@ -81,4 +83,5 @@ pub use spec::{CLIENT, LabNode, LabSpec, floating_address};
 pub use stalls::Stalls;
 pub use testbed::main as testbed_main;
 pub use unleased::main as unleased_main;
+pub use waiting::{WaitingClients, WaitingOutcome};
 pub use writer::{Acknowledged, Writer, main as writer_main};

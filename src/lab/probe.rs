@@ -15,6 +15,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::moment::Moment;
 use super::program::DemoReply;
+use super::waiting::connect_and_wait;
 
 /// The default probe interval.
 pub const PROBE_EVERY: Duration = Duration::from_millis(5);
@@ -52,6 +53,9 @@ struct Arguments {
     /// Milliseconds between two probes.
     #[arg(long, default_value_t = 5)]
     every_ms: u64,
+    /// Instead of probing, wait for a reply on this many connections.
+    #[arg(long)]
+    waiting: Option<usize>,
 }
 
 /// Probes until standard input is closed, then waits for the probes in flight.
@@ -73,8 +77,14 @@ pub fn main(args: &[String]) -> ExitCode {
 
 async fn observe(arguments: &Arguments) -> Result<()> {
     let target = arguments.target;
-    let (ended, mut results) = mpsc::channel(MAX_PROBES);
     let mut stop = until_input_ends();
+    if let Some(connections) = arguments.waiting {
+        return tokio::select! {
+            result = connect_and_wait(target, connections) => result,
+            _ = stop => Ok(()),
+        };
+    }
+    let (ended, mut results) = mpsc::channel(MAX_PROBES);
     let mut tick = interval(Duration::from_millis(arguments.every_ms.max(1)));
     // After a stall, resume the normal interval instead of sending the missed probes in a burst.
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,12 +1,13 @@
 //! `pkgctl demo-program`: the program that lab packages run. It serves its node's name and token over HTTP, and records
 //! heartbeats in the heartbeat map.
 
-use std::io::{Error, Read, Result, Write};
+use std::collections::VecDeque;
+use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::beats::HeartbeatWriter;
 use super::moment::Moment;
+use super::waiting::{WaitingClients, raise_file_limit};
 
 /// The heartbeat interval.
 pub(super) const BEAT_EVERY: Duration = Duration::from_millis(1);
@@ -25,6 +27,8 @@ const MAX_CONNECTIONS: usize = 512;
 const MAX_REQUEST_BYTES: usize = 4096;
 /// Timeout for reading a request.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+/// A request that is confirmed with one byte and never answered.
+pub(super) const WAIT_REQUEST: &[u8] = b"WAIT\r\n\r\n";
 
 #[derive(Parser)]
 #[command(name = "pkgctl demo-program")]
@@ -40,7 +44,7 @@ struct Arguments {
     name: Option<String>,
 }
 
-/// The response to every request.
+/// The response to every HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemoReply {
     pub node: String,
@@ -127,6 +131,9 @@ fn answer(mut connection: TcpStream, node: &str, token: u64) -> Result<()> {
         }
         request.extend_from_slice(&chunk[..read]);
     }
+    if request == WAIT_REQUEST {
+        return hold(connection);
+    }
     let reply = DemoReply { node: node.to_owned(), token, at: Moment::now() };
     let body = serde_json::to_string(&reply)?;
     let head = format!(
@@ -134,4 +141,19 @@ fn answer(mut connection: TcpStream, node: &str, token: u64) -> Result<()> {
         body.len() + 1
     );
     connection.write_all(format!("{head}{body}\n").as_bytes())
+}
+
+/// Keeps a connection open without a thread, and releases those of earlier clients that have left.
+fn hold(mut connection: TcpStream) -> Result<()> {
+    static HELD: Mutex<VecDeque<TcpStream>> = Mutex::new(VecDeque::new());
+    raise_file_limit()?;
+    connection.write_all(b".")?;
+    connection.set_nonblocking(true)?;
+    let is_open = |held: &TcpStream| held.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+    while held.len() >= WaitingClients::MAX || held.front().is_some_and(|oldest| !is_open(oldest)) {
+        held.pop_front();
+    }
+    held.push_back(connection);
+    Ok(())
 }

@@ -83,13 +83,14 @@ fn printed(output: &Output) -> String {
 struct Kept {
     process: Child,
     commands: Vec<String>,
+    printed: String,
     /// Held open, because the demo prints another line when it ends.
     _output: Lines<BufReader<ChildStdout>>,
 }
 
 impl Kept {
-    fn start(installed: &Installed, expected: &str) -> Self {
-        let mut demo = installed.pkgctl(&["demo", "--keep", "--fault", "stop"]);
+    fn start(installed: &Installed, fault: &str, expected: &str) -> Self {
+        let mut demo = installed.pkgctl(&["demo", "--keep", "--fault", fault]);
         let mut process = demo.stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(process.stdout.take().unwrap()).lines();
         let lines: Vec<String> =
@@ -97,7 +98,7 @@ impl Kept {
         let commands = lines.iter().skip_while(|line| !line.contains("another terminal")).skip(1);
         let commands: Vec<String> = commands.map(|line| line.trim().to_owned()).collect();
         assert!(!commands.is_empty() && lines.iter().any(|line| line.contains(expected)), "{}", lines.join("\n"));
-        Self { process, commands, _output: output }
+        Self { process, commands, printed: lines.join("\n"), _output: output }
     }
 
     fn shell(&self, installed: &Installed, command: &str) -> Command {
@@ -119,9 +120,10 @@ impl Kept {
     }
 }
 
-fn the_printed_commands_work(mode: &str) {
+/// Returns the demo's output.
+fn the_printed_commands_work(fault: &str, mode: &str) -> String {
     let installed = Installed::new();
-    let mut kept = Kept::start(&installed, mode);
+    let mut kept = Kept::start(&installed, fault, mode);
     let expected = [
         ("init", "is stored and halted"),
         ("run", "on n1"),
@@ -149,16 +151,21 @@ fn the_printed_commands_work(mode: &str) {
 
     assert_eq!(kept.signal(Signal::SIGINT), Some(0));
     installed.assert_nothing_is_left();
+    kept.printed
 }
 
 #[lab]
 fn the_printed_commands_work_on_loopback() {
-    denied(|| the_printed_commands_work("loopback mode"));
+    denied(|| drop(the_printed_commands_work("stop", "loopback mode")));
 }
 
 pub(super) fn the_printed_commands_work_in_namespaces() {
     if binary_where_labs_are_allowed().is_some() {
-        the_printed_commands_work("in network namespaces");
+        let text = the_printed_commands_work("power-off", "in network namespaces");
+        if text.contains("load the kernel module tcp_diag") {
+            return test_support::skip!("the kernel lacks tcp_diag");
+        }
+        assert!(text.contains("power-off: all 200 waiting connections ended"), "{text}");
     }
 }
 
@@ -177,6 +184,7 @@ fn without_namespaces_the_program_fails_over_on_loopback() {
             assert_eq!(outcome["double_activity_ms"], 0.0, "{SPLIT_BRAIN}: {text}");
             assert!(output.status.success() && report["ok"] == true && report["mode"] == "loopback", "{text}");
             assert!(outcome["first_other_ms"].is_f64() && text.contains("n2 answers the client"), "{text}");
+            assert!(outcome.get("waiting_clients").is_none(), "{text}");
             assert!(["floating IP", "PID namespaces", "--privileged"].iter().all(|it| text.contains(it)), "{text}");
             installed.assert_nothing_is_left();
         }
@@ -188,7 +196,7 @@ fn nothing_outlives_a_killed_loopback_demo() {
     denied(|| {
         let installed = Installed::new();
         for victim in ["demo --keep", "lab-bed", "lab-init"] {
-            let mut kept = Kept::start(&installed, "loopback mode");
+            let mut kept = Kept::start(&installed, "stop", "loopback mode");
             kept.run(&installed, 1);
             kept.run(&installed, 2);
             let (pid, _) = installed.processes().into_iter().find(|(_, line)| line.contains(victim)).unwrap();

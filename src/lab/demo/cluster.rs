@@ -113,7 +113,7 @@ impl DemoCluster {
         self.verb(&self.nodes[0], &["delete", PACKAGE]).map(drop)
     }
 
-    fn service(&self) -> SocketAddr {
+    pub(super) fn service(&self) -> SocketAddr {
         self.loopback_service.unwrap_or(SocketAddr::from((floating_address(0), PORT)))
     }
 

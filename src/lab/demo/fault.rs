@@ -9,7 +9,7 @@ use super::cluster::{DemoCluster, PACKAGE, WHOLE_WITHIN};
 use super::story;
 pub use crate::lab::compat::in_demo_fault::*;
 use crate::lab::verdict::{FaultWindow, Verdict, judge};
-use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, wait_until};
+use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, WaitingClients, WaitingOutcome, wait_until};
 use crate::package::On;
 
 /// How long the client keeps probing after the package has recovered.
@@ -132,6 +132,25 @@ impl Fault {
         }
     }
 
+    /// Whether the owner loses its lease, and may therefore be unable to close its connections.
+    fn expires_lease(self) -> bool {
+        match self {
+            Fault::PowerOff
+            | Fault::PowerOffLeader
+            | Fault::Freeze
+            | Fault::LinkCut
+            | Fault::LinkCutIn
+            | Fault::LinkCutOut
+            | Fault::QuorumLoss => true,
+            Fault::LeaderKill
+            | Fault::ProgramKill
+            | Fault::AgentKill
+            | Fault::Move
+            | Fault::MoveAddress
+            | Fault::Stop => false,
+        }
+    }
+
     /// The probe interval. An outage is overestimated by up to twice this time.
     fn probe_every(self) -> Duration {
         if self == Fault::MoveAddress { Duration::from_millis(1) } else { PROBE_EVERY }
@@ -159,16 +178,35 @@ pub struct FaultOutcome {
 
 /// Injects a fault, observes the recovery and undoes the fault. `say` receives progress messages.
 pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<FaultOutcome> {
+    run_with_waiting(cluster, fault, 0, say).map(|(outcome, _)| outcome)
+}
+
+/// Like [`run`], with waiting clients on this many connections if the fault costs the owner its lease. They have no
+/// outcome unless the service returns.
+pub fn run_with_waiting(
+    cluster: &DemoCluster,
+    fault: Fault,
+    connections: usize,
+    say: &dyn Fn(&str),
+) -> Result<(FaultOutcome, Option<WaitingOutcome>)> {
     prepare(cluster, fault)?;
     let (owner, token, _) = cluster.owner()?;
     let observer = cluster.watch(fault.probe_every())?;
+    let clients = if connections > 0 && fault.expires_lease() {
+        say(&format!("{connections} clients connect to the floating IP and wait for a reply"));
+        Some(WaitingClients::open(&cluster.lab, cluster.service(), connections)?)
+    } else {
+        None
+    };
     let from = Moment::now();
     say(&format!("{}: testpkg1 runs on {owner}; {}", fault.word(), fault.sentence(&owner, &cluster.leader()?)));
     let injected = inject(cluster, fault, &owner)?;
     // The length of a network outage says nothing about the cluster.
     let from = if fault == Fault::QuorumLoss { injected.at } else { from };
     let ends = |node: &str| !fault.changes_owner() || node != owner;
-    let healed_in_time = story::follow(&observer, injected.at, WHOLE_WITHIN, ends, say).is_some();
+    let returned = story::follow(&observer, injected.at, WHOLE_WITHIN, ends, say).map(|probe| probe.ended);
+    // This precedes `undo`, after which the old owner could end the connections itself.
+    let waiting = clients.zip(returned).map(|(clients, returned)| story::waiting(clients, injected.at, returned, say));
     let other = cluster.nodes.iter().find(|node| **node != injected.node).context("there is no other node to query")?;
     story::reasons(|| cluster.ledger_of(other), injected.at, fault.final_event(), say);
     undo(cluster, fault, &injected, &owner)?;
@@ -177,12 +215,12 @@ pub fn run(cluster: &DemoCluster, fault: Fault, say: &dyn Fn(&str)) -> Result<Fa
     let verdict = finish_observation(cluster, observer, fault, injected.at, from, &owner)?;
     // After a loss of quorum, any eligible node may restart the package.
     let moved = next != owner && fault != Fault::QuorumLoss;
-    let good = healed_in_time && verdict.double_activity.is_zero() && moved == fault.changes_owner();
+    let good = returned.is_some() && verdict.double_activity.is_zero() && moved == fault.changes_owner();
     let story = match next_token == token {
         true => format!("{owner} is still the owner (token {token})"),
         false => format!("{owner} (token {token}) → {next} (token {next_token}): {reason}"),
     };
-    Ok(FaultOutcome { fault, at: injected.at, verdict, good, story })
+    Ok((FaultOutcome { fault, at: injected.at, verdict, good, story }, waiting))
 }
 
 /// Establishes the fault's preconditions, such as whether the owner is the leader.

@@ -27,7 +27,7 @@ use clap::{Parser, ValueEnum};
 use self::cluster::DemoCluster;
 use self::fault::{Fault, FaultOutcome};
 use self::mode::Mode;
-use self::report::Reporter;
+use self::report::{Extra, Reporter};
 use crate::engine::Profile;
 
 /// The demo's nodes; the first two may own the package.
@@ -130,19 +130,23 @@ fn show(args: &DemoArgs, json: bool) -> Result<bool> {
     let (owner, token, reason) = cluster.owner()?;
     reporter.say(&format!("testpkg1 runs on {owner} (fencing token {token}): {reason}"));
     let mut outcomes: Vec<FaultOutcome> = Vec::new();
+    let mut waiting = Vec::new();
     for fault in faults {
         let say = |text: &str| reporter.say(text);
-        let outcome = fault::run(&cluster, fault, &say).with_context(|| format!("during {}", fault.word()))?;
+        let (outcome, clients) = fault::run_with_waiting(&cluster, fault, mode.waiting_clients(), &say)
+            .with_context(|| format!("during {}", fault.word()))?;
+        waiting.push(clients);
         reporter.outcome(&outcome);
         outcomes.push(outcome);
     }
     let good = outcomes.iter().all(|o| o.good);
     let scheduling = cluster.scheduling()?;
     reporter.table(&outcomes);
+    reporter.waiting(&outcomes, &waiting);
     if args.keep {
         kept::wait(&cluster, &mode, &reporter)?;
     }
-    reporter.json(&outcomes, &[], good, profile, &scheduling, &mode);
+    reporter.json(&outcomes, Extra::Waiting(&waiting), good, profile, &scheduling, &mode);
     Ok(good)
 }
 
@@ -167,7 +171,7 @@ fn show_database(args: &DemoArgs, json: bool) -> Result<bool> {
     let good = outcomes.iter().all(|outcome| outcome.good);
     reporter.table(&outcomes);
     say(&format!("{} acknowledged writes were lost", lost_writes.iter().max().unwrap_or(&0)));
-    reporter.json(&outcomes, &lost_writes, good, profile, &database.cluster.scheduling()?, &mode);
+    reporter.json(&outcomes, Extra::LostWrites(&lost_writes), good, profile, &database.cluster.scheduling()?, &mode);
     Ok(good)
 }
 
@@ -176,7 +180,7 @@ fn show_unleased(binary: PathBuf, profile: Profile, reporter: &Reporter) -> Resu
     let seen = unleased(binary, profile, reporter)?;
     reporter.observed(&seen);
     reporter.table(std::slice::from_ref(&seen));
-    reporter.json(&[seen], &[], false, profile, "none", &Mode::Namespaces);
+    reporter.json(&[seen], Extra::Waiting(&[]), false, profile, "none", &Mode::Namespaces);
     Ok(false)
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 use super::fault::Fault;
 use super::report::Reporter;
-use crate::lab::{Lab, LabError, LabSpec};
+use crate::lab::{Lab, LabError, LabSpec, WaitingClients};
 
 /// The faults that need neither a network nor a floating address.
 const LOOPBACK_FAULTS: [Fault; 8] = [
@@ -47,6 +47,14 @@ impl Mode {
         }
     }
 
+    /// The number of waiting clients. On loopback, the shared kernel would close their connections, which proves nothing.
+    pub(super) fn waiting_clients(&self) -> usize {
+        match self {
+            Self::Namespaces => WaitingClients::DEFAULT,
+            Self::Loopback { .. } => 0,
+        }
+    }
+
     /// Fails in loopback mode. `option` is what the user asked for.
     pub(super) fn require_namespaces(&self, option: &str) -> Result<()> {
         match self {
@@ -81,7 +89,7 @@ impl Mode {
             "- the floating IP, and the nftables guard that blocks it when the lease expires",
             "- PID namespaces: an expired lease kills a program, but not its children",
             "- the detection of processes that escape from a package",
-            "Network faults and the split-brain self-test cannot run.",
+            "Network faults, waiting clients and the split-brain self-test cannot run.",
             &format!("To get the full demo: {reason}"),
         ] {
             reporter.plain(line);

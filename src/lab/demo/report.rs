@@ -7,8 +7,15 @@ use serde_json::json;
 use super::fault::FaultOutcome;
 use super::mode::Mode;
 use crate::engine::Profile;
-use crate::lab::Moment;
+use crate::lab::{Moment, WaitingOutcome};
 use crate::table::print_table;
+
+/// The measurements that only one kind of demo has, in the order of the faults.
+#[derive(Clone, Copy)]
+pub(super) enum Extra<'a> {
+    Waiting(&'a [Option<WaitingOutcome>]),
+    LostWrites(&'a [usize]),
+}
 
 /// Prints timestamped progress messages and the final results.
 pub(super) struct Reporter {
@@ -76,11 +83,22 @@ impl Reporter {
         );
     }
 
-    /// `lost_writes` has a number for each outcome, or none at all.
+    /// Prints a line below the table for each fault that had waiting clients.
+    pub(super) fn waiting(&self, outcomes: &[FaultOutcome], waiting: &[Option<WaitingOutcome>]) {
+        if self.json {
+            return;
+        }
+        for (outcome, clients) in outcomes.iter().zip(waiting) {
+            if let Some(clients) = clients {
+                anstream::println!("{}: {clients}", outcome.fault.word());
+            }
+        }
+    }
+
     pub(super) fn json(
         &self,
         outcomes: &[FaultOutcome],
-        lost_writes: &[usize],
+        extra: Extra<'_>,
         ok: bool,
         profile: Profile,
         scheduling: &str,
@@ -105,7 +123,21 @@ impl Reporter {
                 })
             })
             .collect();
-        faults.iter_mut().zip(lost_writes).for_each(|(fault, lost)| fault["lost_writes"] = (*lost).into());
+        match extra {
+            Extra::LostWrites(lost_writes) => {
+                faults.iter_mut().zip(lost_writes).for_each(|(fault, lost)| fault["lost_writes"] = (*lost).into());
+            }
+            Extra::Waiting(waiting) => {
+                for (fault, clients) in faults.iter_mut().zip(waiting) {
+                    let Some(clients) = clients else { continue };
+                    fault["waiting_clients"] = json!({
+                        "connections": clients.connections,
+                        "ended": clients.ended,
+                        "all_ended_after_ms": clients.all_ended_after.map(number),
+                    });
+                }
+            }
+        }
         let all = json!({"ok": ok, "mode": mode.word(), "profile": profile.word(), "scheduling": scheduling, "faults": faults});
         anstream::println!("{all}");
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::lab::{Moment, Observer, Probe, ProbeResult, wait_until};
+use crate::host::netlink::sock_diag::each_connection;
+use crate::lab::{Moment, Observer, Probe, ProbeResult, WaitingClients, WaitingOutcome, wait_until};
 
 /// How long the ledger may lag behind a response to the client.
 const LEDGER_LAG: Duration = Duration::from_millis(500);
@@ -42,6 +43,19 @@ pub(super) fn follow(
         }
         None
     })
+}
+
+/// Waits for the clients' connections to end, and reports the outcome.
+pub(super) fn waiting(clients: WaitingClients, at: Moment, returned: Moment, say: &dyn Fn(&str)) -> WaitingOutcome {
+    let outcome = clients.finish(returned);
+    let until = outcome.all_ended_after.map_or_else(Moment::now, |after| returned.after(after));
+    say(&line(until.since(at), &outcome.to_string()));
+    if outcome.all_ended_after.is_none()
+        && let Err(error) = each_connection(|_, _| ())
+    {
+        say(&format!("cannot track connections on this machine: {error}; load the kernel module tcp_diag"));
+    }
+    outcome
 }
 
 /// Reports the ledger's events since the fault, after waiting briefly for the event `complete`.
