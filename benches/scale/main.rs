@@ -4,15 +4,18 @@
 //! `cargo bench --bench scale -- --packages 300,900 --check`. A full run takes about ten minutes.
 //!
 //! - `testbed`: the cluster and the measurements. `bounds`: the limits. `report`: table and JSON.
+//! - `breakdown`: the cost of one failover, by thread.
 //! - `pages`: web UI sessions and a scrape every five seconds.
 //! - `pacemaker`: the same packages under Pacemaker, where it is installed.
 
 mod bounds;
+mod breakdown;
 mod pacemaker;
 mod pages;
 mod report;
 mod testbed;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -37,6 +40,12 @@ struct Arguments {
     /// Leave Pacemaker out although it is installed
     #[arg(long)]
     alone: bool,
+    /// Only show where the time of a node's failover goes
+    #[arg(long, conflicts_with_all = ["json", "check"])]
+    breakdown: bool,
+    /// The absolute path of the pkgctl to measure
+    #[arg(long, default_value = env!("CARGO_BIN_EXE_pkgctl"))]
+    binary: PathBuf,
     /// Given by `cargo bench`; without it nothing is measured
     #[arg(long, hide = true)]
     bench: bool,
@@ -60,10 +69,14 @@ fn main() -> ExitCode {
 
 /// Returns the number of missed bounds.
 fn measure(arguments: &Arguments) -> Result<usize> {
+    if arguments.breakdown {
+        arguments.packages.iter().try_for_each(|packages| breakdown::print(arguments.binary.clone(), *packages))?;
+        return Ok(0);
+    }
     let with_pacemaker = !arguments.alone && pacemaker::is_installed();
     let mut rows = Vec::new();
     for packages in &arguments.packages {
-        let measured = Testbed::build(*packages)?.measure()?;
+        let measured = Testbed::build(arguments.binary.clone(), *packages)?.measure()?;
         let pacemaker = with_pacemaker.then(|| pacemaker::measure(*packages)).transpose()?;
         rows.push(Row { packages: *packages, measured, pacemaker });
     }

@@ -11,13 +11,13 @@ use pkgctl::lab::{Crowd, Moment, Roll, wait_until};
 
 use crate::pages::Watchers;
 
-const NODES: [&str; 3] = ["n1", "n2", "n3"];
+pub const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// The timeout for each step.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Polling is infrequent because each response is about a megabyte.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The delay before an idle cluster is measured.
-const SETTLE: Duration = Duration::from_secs(5);
+pub const SETTLE: Duration = Duration::from_secs(5);
 /// A node is not idle while it still repeats the ARP announcements of its new addresses.
 const ANNOUNCING: Duration = Duration::from_secs(60);
 const WATCHED: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const WATCHED: Duration = Duration::from_secs(10);
 const IDLE: Duration = Duration::from_secs(60);
 
 pub struct Testbed {
-    cluster: DemoCluster,
+    pub cluster: DemoCluster,
     packages: usize,
 }
 
@@ -48,8 +48,7 @@ pub struct Measured {
 }
 
 impl Testbed {
-    pub fn build(packages: usize) -> Result<Self> {
-        let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
+    pub fn build(binary: PathBuf, packages: usize) -> Result<Self> {
         let say = |text: &str| eprintln!("{packages} packages: {text}");
         let cluster = DemoCluster::build(binary, &NODES, Profile::Default, &say)?;
         Ok(Self { cluster, packages })
@@ -104,7 +103,7 @@ impl Testbed {
     }
 
     /// The seconds from `since` until the first node's status meets the condition.
-    fn until(&self, crowd: &Crowd, since: Moment, condition: impl Fn(&Roll) -> bool) -> Option<f64> {
+    pub fn until(&self, crowd: &Crowd, since: Moment, condition: impl Fn(&Roll) -> bool) -> Option<f64> {
         let mut last_poll = None;
         wait_until(PATIENCE, || {
             if last_poll.is_some_and(|at| Moment::now().since(at) < POLL_EVERY) {
@@ -116,7 +115,7 @@ impl Testbed {
         })
     }
 
-    fn roll(&self, crowd: &Crowd) -> Result<Roll> {
+    pub fn roll(&self, crowd: &Crowd) -> Result<Roll> {
         wait_until(PATIENCE, || crowd.roll(NODES[0])).context("the first node does not answer")
     }
 
@@ -189,6 +188,6 @@ pub fn seconds(time: Option<f64>) -> String {
 }
 
 #[allow(clippy::disallowed_methods)] // Idle CPU usage is measured over a fixed period.
-fn pause(time: Duration) {
+pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }
