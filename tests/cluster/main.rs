@@ -84,6 +84,7 @@ mod stops;
 mod store;
 mod switchovers;
 mod templates;
+mod tickles;
 mod tolerance;
 mod tuning;
 mod unresponsive_owners;
