@@ -70,12 +70,14 @@ fn echo_cluster() -> Option<Bench> {
     }
     let bench = cluster(verbose_agent)?;
     on(&bench, CLIENT, "ip address add fd77::1/64 dev eth0 nodad");
-    for node in &NODES[..2] {
-        on(&bench, node, &format!("cat >/run/server.py <<'END'\n{}END", include_str!("tickles/server.py")));
-    }
+    NODES[..2].iter().for_each(|node| install_server(&bench, node));
     start(&bench, "testpkg1", &echo_resources(""));
     until_listening(&bench, "n1");
     Some(bench)
+}
+
+fn install_server(bench: &Bench, node: &str) {
+    on(bench, node, &format!("cat >/run/server.py <<'END'\n{}END", include_str!("tickles/server.py")));
 }
 
 fn output(bench: &Bench, node: &str, argv: &[&str]) -> String {
@@ -168,6 +170,20 @@ fn waiting_clients_end_after_a_partition_and_after_a_return_to_the_same_node() {
     bench.lab.heal("n2").unwrap();
     bench.until("the returning owner's clients end", || clients.waiting() == 0);
     bench.until("it logs the tickles", || SECOND.iter().all(|address| has_tickled(&bench, "n2", address)));
+}
+
+#[lab]
+fn a_rebooted_owner_ends_its_former_connections_with_the_standbys_list() {
+    let Some(bench) = echo_cluster() else { return };
+    bench.ctl("n1", &["node", "drain", "n2"]);
+    let clients = Clients::connect(&bench, &FIRST, PORT, 10);
+    until_shared(&bench, "n2", &FIRST, 10);
+    bench.lab.power_off("n1").unwrap();
+    assert_eq!(clients.waiting(), 20);
+    bench.lab.power_on("n1").unwrap();
+    install_server(&bench, "n1");
+    bench.until("the clients end", || clients.waiting() == 0);
+    bench.until("n1 logs the tickles", || FIRST.iter().all(|address| has_tickled(&bench, "n1", address)));
 }
 
 /// Installs a stateful firewall, with the exceptions of docs/guides/clients.md for `OTHER_PORT`. Reports a skip and

@@ -22,6 +22,7 @@ use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
 use crate::engine::connections::{CONNECTIONS_MAX, List, Owned, Round, Sample, Tracker};
+use crate::engine::state::Ownership;
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
 use crate::host::netlink::sock_diag::each_connection;
 use crate::net::peers::TlsPeers;
@@ -40,13 +41,13 @@ pub(super) async fn track(agent: Agent<HostPlatform>, peers: TlsPeers, mut recei
         let mut share_at = agent.platform.now();
         loop {
             let deadline = tracker.next_round().map_or(share_at, |round| round.min(share_at));
-            wait(&agent, &mut tracker, &mut received, deadline).await;
+            wait(&agent, &mut tracker, &mut standbys, &mut received, deadline).await;
             let now = agent.platform.now();
             update(&agent, &mut tracker, &rounds);
             if now >= share_at {
                 share_at = now + SAMPLE_EVERY;
                 agent.read(|state| standbys.share(state, agent.me, &tracker));
-                agent.platform.warnings.set(Topic::Limit, agent.read(|state| limit_warning(state, &tracker)));
+                agent.platform.warnings.set(Topic::Limit, agent.read(|state| limit_warning(state, agent.me, &tracker)));
             }
         }
     };
@@ -57,6 +58,7 @@ pub(super) async fn track(agent: Agent<HostPlatform>, peers: TlsPeers, mut recei
 async fn wait(
     agent: &Agent<HostPlatform>,
     tracker: &mut Tracker,
+    standbys: &mut Standbys,
     received: &mut Receiver<Vec<List>>,
     deadline: VoterTime,
 ) {
@@ -64,6 +66,7 @@ async fn wait(
         sleep(CHECK_PAUSE).await;
         let lease = leased_session(agent);
         let (applied, is_outdated) = agent.read(|state| {
+            standbys.share_with_new_owners(state, agent.me, tracker);
             (state.applied, tracker.is_outdated(|package| serving_token(state, agent.me, lease, package)))
         });
         let left = deadline.since(agent.platform.now());
@@ -126,11 +129,18 @@ fn author(state: &State, list: &List) -> Option<NodeId> {
     (owner.token == list.token).then_some(owner.node)
 }
 
-fn limit_warning(state: &State, tracker: &Tracker) -> Option<String> {
-    let node = tracker.lists().filter(|list| list.is_truncated).find_map(|list| author(state, list))?;
+/// The later owner that has to end a list's connections.
+fn successor<'s>(state: &'s State, list: &List) -> Option<&'s Ownership> {
+    let owner = state.packages.get(&list.package)?.owner.as_ref()?;
+    (owner.token > list.token && !list.packed.is_empty()).then_some(owner)
+}
+
+/// Only the owner warns, because a standby's copy can be outdated.
+fn limit_warning(state: &State, me: NodeId, tracker: &Tracker) -> Option<String> {
+    tracker.lists().find(|list| list.is_truncated && author(state, list) == Some(me))?;
     Some(format!(
         "{} has more than {CONNECTIONS_MAX} connections on its floating addresses, and the excess may hang after a \
          failover; move a package to another node, or set tickle = false for addresses that do not need it",
-        state.name_of(node)
+        state.name_of(me)
     ))
 }

@@ -1,7 +1,7 @@
 //! Sends an owner's connection lists to the standbys, and receives those of other owners.
 //!
 //! Only changed lists are sent. Each reply identifies the standby's agent process, so that the owner notices a restart
-//! and sends everything again.
+//! and sends everything again. Standbys also send their copies to a new owner, which may have rebooted.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, mpsc};
 
-use super::author;
+use super::{author, successor};
 use crate::engine::connections::{List, Tracker};
-use crate::engine::{Level, NodeId, Nonce, State, codec};
+use crate::engine::{Level, NodeId, Nonce, State, Token, codec};
 use crate::net::peers::{BODY_MAX_BYTES, TlsPeers};
 use crate::net::random;
 use crate::raft::peers::{PeerCall, Peers};
@@ -45,6 +45,7 @@ pub(super) struct Standbys {
     peers: TlsPeers,
     /// Locked during a call, so that a slow standby skips updates and delays no other.
     delivered: BTreeMap<NodeId, Arc<Mutex<Delivered>>>,
+    newest_successor: Option<Token>,
 }
 
 #[derive(Default)]
@@ -55,7 +56,16 @@ struct Delivered {
 
 impl Standbys {
     pub(super) fn new(peers: TlsPeers) -> Self {
-        Self { peers, delivered: BTreeMap::new() }
+        Self { peers, delivered: BTreeMap::new(), newest_successor: None }
+    }
+
+    /// Shares immediately after an assignment, because the new owner's first list will replace this node's copy.
+    pub(super) fn share_with_new_owners(&mut self, state: &State, me: NodeId, tracker: &Tracker) {
+        let newest = tracker.lists().filter_map(|list| Some(successor(state, list)?.token)).max();
+        if newest > self.newest_successor {
+            self.newest_successor = newest;
+            self.share(state, me, tracker);
+        }
     }
 
     /// Starts the calls without waiting for them.
@@ -69,7 +79,8 @@ impl Standbys {
             let is_listed = |list: &&Arc<List>| {
                 state.packages.get(&list.package).is_some_and(|entry| entry.definition.nodes.contains(&node.name))
             };
-            let lists: Vec<Arc<List>> = own.iter().copied().filter(is_listed).cloned().collect();
+            let inherited = tracker.lists().filter(|list| successor(state, list).is_some_and(|owner| owner.node == id));
+            let lists: Vec<Arc<List>> = own.iter().copied().filter(is_listed).chain(inherited).cloned().collect();
             let Ok(mut delivered) = self.delivered.entry(id).or_default().clone().try_lock_owned() else { continue };
             if lists.iter().any(|list| !list.packed.is_empty() || !delivered.has(list)) {
                 let peers = self.peers.clone();

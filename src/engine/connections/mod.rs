@@ -121,6 +121,8 @@ pub(crate) struct Tracker(BTreeMap<IpAddr, Entry>);
 #[derive(Debug)]
 struct Entry {
     list: Arc<List>,
+    /// The list lacks the connections of ownerships before this one.
+    known_since: Token,
     /// The token with which this node was serving at the last sample.
     served: Option<Token>,
     last_sample: Vec<Connection>,
@@ -131,10 +133,16 @@ struct Entry {
 }
 
 impl Tracker {
-    /// Stores an owner's list, unless a later owner has written one.
+    /// Stores a list, unless a later owner has written one that includes it.
     pub(crate) fn receive(&mut self, list: List) {
-        if self.0.get(&list.address).is_none_or(|known| known.list.token <= list.token) {
-            self.0.insert(list.address, Entry::new(list));
+        match self.0.get_mut(&list.address).filter(|known| known.list.token > list.token) {
+            None => drop(self.0.insert(list.address, Entry::new(list, Token(0)))),
+            // This node took over without a list, for example after a reboot.
+            Some(known) if list.token < known.known_since => {
+                let packed = [&list.packed[..], &known.list.packed].concat();
+                *known = Entry::new(List { token: known.list.token, packed, ..list }, Token(0));
+            }
+            Some(_) => {}
         }
     }
 
@@ -180,20 +188,25 @@ impl Tracker {
             }
             let list =
                 List { package: owned.package.clone(), address, token: owned.token, is_truncated, packed: Vec::new() };
-            let entry = self.0.entry(address).or_insert_with(|| Entry::new(list.clone()));
+            let entry = self.0.entry(address).or_insert_with(|| Entry::new(list.clone(), owned.token));
             if entry.list.token <= owned.token {
                 due.extend(entry.update(owned, list, open, now));
             }
         }
-        // Rounds are sent in order, so a large one must not delay the others.
-        due.sort_by_key(|round| round.connections.len());
         due
     }
 }
 
 impl Entry {
-    fn new(list: List) -> Self {
-        Self { list: Arc::new(list), served: None, last_sample: Vec::new(), orphans: Vec::new(), rounds: Vec::new() }
+    fn new(list: List, known_since: Token) -> Self {
+        Self {
+            list: Arc::new(list),
+            known_since,
+            served: None,
+            last_sample: Vec::new(),
+            orphans: Vec::new(),
+            rounds: Vec::new(),
+        }
     }
 
     fn update(&mut self, owned: &Owned, mut list: List, mut open: Vec<Connection>, now: VoterTime) -> Option<Round> {

@@ -64,11 +64,23 @@ fn a_second_failover_inherits_the_orphans_and_ignores_a_late_list() {
 }
 
 #[test]
+fn a_rebooted_owner_gets_its_list_back_once() {
+    let [mut before, mut rebooted] = [(); 2].map(|()| Tracker::default());
+    sample(&mut before, 0, 1, true, &[1]);
+    assert_eq!(sample(&mut rebooted, 0, 2, true, &[2]), NONE);
+    for expected in [&[1][..], &[]] {
+        share(&before, &mut rebooted);
+        assert_eq!(sample(&mut rebooted, 0, 2, true, &[2]), expected);
+    }
+}
+
+#[test]
 fn the_limit_is_applied_and_reported_to_the_standby() {
     let address: IpAddr = "fd00::1".parse().unwrap();
     for count in [CONNECTIONS_MAX, CONNECTIONS_MAX + 1] {
         let [mut old, mut new] = [(); 2].map(|()| Tracker::default());
-        let client = |number| SocketAddr::from((std::net::Ipv6Addr::from_bits((0xfd01 << 112) + number), 999));
+        let client =
+            |number: u128| SocketAddr::from((std::net::Ipv6Addr::from_bits((0xfd01_u128 << 112) + number), 999));
         let mut sample = Sample::new([address]);
         sample.add((ADDRESS, 80).into(), ([10, 0, 0, 7], 1).into());
         sample.add((address, 80).into(), (address, 1).into());
