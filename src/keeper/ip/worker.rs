@@ -276,8 +276,9 @@ impl Worker {
         ];
         fds.extend(self.conflicts.socket.iter().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN)));
         let others = fds.len();
-        let taps = self.held.iter().filter_map(|(place, held)| Some((place, held.tap.as_ref()?)));
-        let taps: Vec<_> = taps.collect();
+        // After the probes, a tap only sends.
+        let probing = self.held.iter().filter(|(_, held)| matches!(held.phase, Phase::Probing { .. }));
+        let taps: Vec<_> = probing.filter_map(|(place, held)| Some((place, held.tap.as_ref()?))).collect();
         fds.extend(taps.iter().map(|(_, tap)| PollFd::new(tap.as_fd(), PollFlags::POLLIN)));
         let conflicts = self.held.values().filter_map(|held| held.conflict).map(Conflict::due);
         let due = self.held.values().filter_map(|held| held.phase.due()).chain(conflicts);
