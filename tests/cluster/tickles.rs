@@ -127,7 +127,7 @@ fn power_loss_ends_waiting_clients_but_not_live_or_untracked_connections() {
     assert_eq!(untracked.echo(), 10, "the update restarts nothing");
 
     // These clients miss the early rounds, so their end is evidence of a later one.
-    assert!(drops(&bench, CLIENT, "input", &format!("tcp sport {OTHER_PORT}")));
+    assert!(drops(&bench, CLIENT, "input", &format!("tcp sport {OTHER_PORT} tcp flags == ack")));
     assert_eq!(clients.waiting(), 200);
     bench.lab.power_off("n1").unwrap();
     bench.until("the waiting clients end", || clients.waiting() == 0);
