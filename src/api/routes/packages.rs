@@ -94,7 +94,7 @@ pub async fn examine<D: Backend>(
             stored.ok_or(Rejected::NoSuchPackage { package })?
         }
     };
-    Ok(Json(backend.examine(definition).await))
+    Ok(Json(super::replicas::examine_completely(&backend, &definition).await))
 }
 
 /// Validates a definition, including that its name is `package`.

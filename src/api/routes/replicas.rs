@@ -93,8 +93,33 @@ fn is_incomplete(finding: &Finding) -> bool {
 
 /// The answers of the selected nodes. A slow node is asked again.
 async fn inspect<D: Backend>(backend: &D, package: &Package, is_selected: impl Fn(&NodeName) -> bool) -> Vec<Examined> {
-    let is_final =
-        |it: &Examined| !it.findings.iter().any(is_incomplete) && (it.unasked.is_none() || !is_up(backend, &it.node));
+    let is_final = |it: &Examined| is_complete(it) && (it.unasked.is_none() || !is_up(backend, &it.node));
+    examine_until(backend, package, is_selected, is_final).await
+}
+
+/// The answers of all nodes, in the package's order. A node whose inspection never finishes counts as not checked.
+pub(super) async fn examine_completely<D: Backend>(backend: &D, package: &Package) -> Vec<Examined> {
+    let mut answers = examine_until(backend, package, |_| true, is_complete).await;
+    for answer in &mut answers {
+        if let Some(position) = answer.findings.iter().position(is_incomplete) {
+            answer.findings.remove(position);
+            answer.unasked = Some("the inspection of its PostgreSQL installation did not complete".to_owned());
+        }
+    }
+    answers.sort_by_key(|answer| package.nodes.iter().position(|node| *node == answer.node));
+    answers
+}
+
+fn is_complete(answer: &Examined) -> bool {
+    !answer.findings.iter().any(is_incomplete)
+}
+
+async fn examine_until<D: Backend>(
+    backend: &D,
+    package: &Package,
+    is_selected: impl Fn(&NodeName) -> bool,
+    is_final: impl Fn(&Examined) -> bool + Copy,
+) -> Vec<Examined> {
     let mut answers: Vec<Examined> = Vec::new();
     for _ in 0..INSPECTION_ATTEMPTS {
         answers.retain(is_final);
