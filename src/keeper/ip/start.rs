@@ -108,6 +108,13 @@ impl Worker {
         next.devices.insert(link.index, link.name.clone());
         let path = if vacated { Path::Leased } else { Path::Shut };
         next.addresses.insert(ip.address, Seat { device: link.index, path });
+        if !self.nft.can_rebuild(&next) {
+            return Err(format!(
+                "this node cannot guard more than {} addresses in one nftables transaction; nothing was started. Move \
+                 packages to another node or, in a user namespace, raise net.core.wmem_max and restart the keeper",
+                self.shape.addresses.len()
+            ));
+        }
         let index = link.index;
         let sent = if vacated { PROBES.len() } else { 0 };
         let (phase, restores) = (Phase::Probing { sent, due: self.now() }, RestoreLimit::default());

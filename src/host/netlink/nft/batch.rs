@@ -9,6 +9,7 @@ use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 use nix::errno::Errno;
 
+use super::Shape;
 use super::family::{self, Kernel};
 use crate::host::netlink::NetlinkError;
 use crate::host::netlink::socket::{KernelMessage, Protocol, Socket, encode};
@@ -174,6 +175,11 @@ impl Nft {
         self.socket.port()
     }
 
+    /// Whether `shape` can be rebuilt in one transaction.
+    pub(crate) fn can_rebuild(&self, shape: &Shape) -> bool {
+        shape.build_bytes_max() <= self.socket.longest_message()
+    }
+
     /// Commits a batch. Blocks while another transaction is in progress in this network namespace.
     ///
     /// # Errors
@@ -287,7 +293,24 @@ fn delimiter(message: ControlMessage, seq: u32) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::netlink::nft::{Shape, element};
+    use crate::host::netlink::nft::{Path, Seat, element};
+
+    #[test]
+    fn a_rebuild_never_exceeds_its_estimated_size() {
+        for (devices, ipv4, ipv6) in [(1, 1, 0), (500, 1, 1), (1, 10_000, 0), (1, 0, 10_000)] {
+            let ipv4 = (0..ipv4).map(|n| std::net::Ipv4Addr::from_bits(n).into());
+            let ipv6 = (0..ipv6).map(|n| std::net::Ipv6Addr::from_bits(n).into());
+            let shape = Shape {
+                devices: (0..devices).map(|index| (index, format!("eth{index:012}"))).collect(),
+                addresses: ipv4.chain(ipv6).map(|ip| (ip, Seat { device: 0, path: Path::Leased })).collect(),
+            };
+            for lacks_arp in [false, true] {
+                let parts = shape.build().parts(Kernel { lacks_arp, lacks_netdev: false });
+                let bytes: usize = parts.iter().flatten().map(|message| message.bytes.len()).sum();
+                assert!(bytes < shape.build_bytes_max(), "{bytes} bytes for {} addresses", shape.addresses.len());
+            }
+        }
+    }
 
     #[test]
     fn arp_rules_are_sent_for_one_family_only() {

@@ -21,6 +21,10 @@ use super::{FAMILIES, TABLE};
 const ADDRESSES_PER_PART: usize = 64;
 /// The length of a zero-padded interface name (`IFNAMSIZ`).
 const DEVICE_NAME_BYTES: usize = 16;
+/// Upper bounds on the encoded size of the tables, of one interface and of one address.
+const TABLES_BYTES: usize = 32 << 10;
+const DEVICE_BYTES: usize = 1 << 10;
+const ADDRESS_BYTES: usize = 112;
 
 /// Whether the guard can pass an address's traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +69,11 @@ impl Shape {
             self.push_changes(&Shape::default(), &mut batch);
         }
         batch
+    }
+
+    /// An upper bound on the encoded size of [`Shape::build`].
+    pub(super) fn build_bytes_max(&self) -> usize {
+        TABLES_BYTES + self.devices.len() * DEVICE_BYTES + self.addresses.len() * ADDRESS_BYTES
     }
 
     /// The batch that changes `self` into `next`. Each address changes atomically.
