@@ -94,8 +94,8 @@ impl Shape {
             hook(batch, *index, name);
         }
         batch.seam();
-        let all: BTreeSet<&IpAddr> = old.addresses.keys().chain(self.addresses.keys()).collect();
-        let changed: Vec<&IpAddr> = all.into_iter().filter(|ip| self.state_of(ip) != old.state_of(ip)).collect();
+        let mut changed: Vec<&IpAddr> = self.states().symmetric_difference(&old.states()).map(|(ip, ..)| *ip).collect();
+        changed.dedup();
         for part in changed.chunks(ADDRESSES_PER_PART) {
             for set in &ADDRESS_SETS {
                 let keys = |shape: &Shape, other: &Shape| -> Vec<Vec<u8>> {
@@ -110,14 +110,19 @@ impl Shape {
         }
     }
 
-    /// The state and interface name, which determine an address's set elements.
-    fn state_of(&self, ip: &IpAddr) -> Option<(Path, &str)> {
-        self.addresses.get(ip).map(|seat| (seat.path, self.devices.get(&seat.device).map_or("", String::as_str)))
+    /// Each address, whether it is open, and its interface name. These determine its set elements.
+    fn states(&self) -> BTreeSet<(&IpAddr, bool, &str)> {
+        self.addresses.iter().map(|(ip, seat)| (ip, seat.path == Path::Leased, self.device_name(*seat))).collect()
+    }
+
+    fn device_name(&self, seat: Seat) -> &str {
+        self.devices.get(&seat.device).map_or("", String::as_str)
     }
 
     /// The address's key in `set`, if it belongs there.
     fn key_in(&self, set: &AddressSet, ip: &IpAddr) -> Option<Vec<u8>> {
-        let (path, device) = self.state_of(ip).filter(|_| set.ipv4 == ip.is_ipv4())?;
+        let seat = self.addresses.get(ip).filter(|_| set.ipv4 == ip.is_ipv4())?;
+        let (path, device) = (seat.path, self.device_name(*seat));
         let mut key = match ip {
             IpAddr::V4(ip) => ip.octets().to_vec(),
             IpAddr::V6(ip) => ip.octets().to_vec(),
