@@ -1,4 +1,10 @@
-//! Deprecated names of earlier releases. Each `in_*` module is re-exported by the module that had those names.
+//! Deprecated names and fixed wordings of earlier releases. Each `in_*` module is re-exported by the module that had
+//! those names.
+
+/// A refusal without its claim that nothing was changed. Agents of all releases send that claim within the message.
+pub(super) fn without_no_change_claim(message: &str) -> String {
+    message.replace("; nothing was changed", "")
+}
 
 pub(super) mod in_args {
     #[doc(hidden)]
@@ -24,4 +30,15 @@ pub(super) mod in_reach {
     #[doc(hidden)]
     #[deprecated]
     pub use crate::cli::reach::Endpoints as Reach;
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::Rejected;
+
+    #[test]
+    fn the_claim_is_removed_from_an_agents_refusal() {
+        let refusal = Rejected::NobodyWaits { node: "n1".parse().unwrap() }.to_string();
+        assert_eq!(super::without_no_change_claim(&refusal), "no package is waiting for n1 to be fenced");
+    }
 }

@@ -93,7 +93,7 @@ impl Failed {
 
     /// The same failure after an earlier step has changed something, so that it cannot claim that nothing was changed.
     pub(super) fn after(mut self, done: &str) -> Self {
-        self.message = format!("{done}: {}", self.message.replace("; nothing was changed", ""));
+        self.message = format!("{done}: {}", super::compat::without_no_change_claim(&self.message));
         if matches!(self.code, 2 | 3 | 4 | 7) {
             self.code = 1;
         }

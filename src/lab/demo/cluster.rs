@@ -252,7 +252,7 @@ impl DemoCluster {
     pub fn well_nodes(&self, view: &Value) -> Vec<String> {
         let is_up = |resource: &Value| resource["state"] == "up";
         let is_healthy = |node: &&Value| {
-            node["why"] == "eligible" && node["resources"].as_array().is_some_and(|all| all.iter().all(is_up))
+            node["eligible"] == true && node["resources"].as_array().is_some_and(|all| all.iter().all(is_up))
         };
         let nodes = view["nodes"].as_array().into_iter().flatten().filter(is_healthy);
         nodes.filter_map(|node| node["name"].as_str().map(str::to_owned)).collect()
