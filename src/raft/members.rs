@@ -154,6 +154,17 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             return Err(MembersError::NotVoter { node: to });
         }
         self.caught_up(to, PROMOTE_LAG)?;
+        // Use a task, because an abandoned transfer could leave writes rejected or heartbeats suspended.
+        let (consensus, (finished, outcome)) = (self.clone(), async_channel::bounded(1));
+        drop(Rt::spawn(async move {
+            let result = consensus.run_transfer(to).await;
+            let _ = finished.try_send(result);
+        }));
+        outcome.recv().await.map_err(|_| MembersError::Unknown { why: "the agent is stopping".to_owned() })?
+    }
+
+    /// Not cancellation-safe.
+    async fn run_transfer(&self, to: NodeId) -> Result<(), MembersError> {
         let failed = |e: openraft::errors::Fatal<Types<Rt>>| MembersError::Unknown { why: e.to_string() };
         self.inner.raft.trigger().transfer_leader(to.0).await.map_err(failed)?;
         let patience = 2 * self.profile().election().1;

@@ -184,6 +184,11 @@ async fn leadership_is_handed_over<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
         leader.transfer_leader(NodeId(8)).await,
         Err(MembersError::NotLeader { .. } | MembersError::NotVoter { .. })
     ));
+    // A write during the election may have an unknown outcome.
+    let successor = testbed.leader().await.node();
+    testbed
+        .eventually("the new leader is known", || leader.status().leader.is_some_and(|(id, _)| id == successor))
+        .await;
     testbed.write(&leader, 5).await;
     testbed.all_agree().await;
 }
