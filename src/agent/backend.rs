@@ -15,6 +15,7 @@ use crate::api::types::operations::Namespace;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::command::Entry;
 use crate::engine::event::Event;
+use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
@@ -45,6 +46,10 @@ impl<P: Platform> Backend for Agent<P> {
 
     async fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
         self.fencer.answer_on(member, ask).await
+    }
+
+    async fn take_over(&self, action: Option<FenceAction>, by: String) -> Result<LogIndex, BackendError> {
+        self.takeover.request(action, by).await
     }
 
     async fn examine(&self, package: Package) -> Vec<Examined> {
@@ -106,7 +111,9 @@ impl<P: Platform> Backend for Agent<P> {
     }
 
     fn node_warnings(&self) -> Vec<String> {
-        self.platform.node_warnings()
+        let failure =
+            self.view.get().takeover_failure.map(|why| format!("automatic takeover failed, and is retried: {why}"));
+        self.platform.node_warnings().into_iter().chain(failure).collect()
     }
 
     fn figures(&self) -> Figures {

@@ -22,6 +22,8 @@ use super::platform::Platform;
 use super::runner::{Runner, START_SLOT_TIMEOUT, STARTS_MAX};
 use super::session_tracker::SessionTracker;
 use super::stalled_change::StalledChange;
+use super::takeover::Takeover;
+use super::two_node::PeerWatch;
 use super::versions::MemberVersions;
 use super::view::{LocalView, Published};
 use super::{spawn, units};
@@ -43,7 +45,7 @@ use crate::resource::inspector::Inspection;
 /// The loop wakes at least this often, to send the keeper a heartbeat and to step the state machines.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A node counts as leaderless after this long without contact with the leader or, on the leader, with a majority.
-const MAJORITY_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const MAJORITY_WITHIN: Duration = Duration::from_secs(2);
 /// A keeper that stays disconnected for this long is treated as down.
 const KEEPER_BACK_WITHIN: Duration = Duration::from_secs(2);
 /// The maximum number of queued events to handle before the state machines are stepped again.
@@ -126,6 +128,8 @@ pub(super) enum AgentEvent {
     },
     /// This leader's attempt to fence a node has finished. The outcome is in the log, unless it could not be committed.
     FenceEnded(NodeId),
+    /// An automatic takeover has ended, with its error if it failed.
+    TakeoverEnded(Option<String>),
 }
 
 /// The state of the agent's event loop.
@@ -181,6 +185,8 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) stalled_change: StalledChange,
     pub(super) in_flight: InFlight,
     pub(super) fencer: Fencer<P>,
+    pub(super) takeover: Takeover<P>,
+    pub(super) peer_watch: PeerWatch,
     pub(super) fence_probes: super::fence_probes::FenceProbes,
     /// Nodes that this agent is fencing as leader.
     pub(super) fencing: BTreeSet<NodeId>,
@@ -210,8 +216,7 @@ impl<P: Platform> EventLoop<P> {
     pub(super) fn new(
         parts: super::Parts<P>,
         keeper_host: KeeperHost<P>,
-        fencer: Fencer<P>,
-        view: LocalView,
+        takeover: Takeover<P>,
         programs: MemberVersions,
     ) -> Self {
         let (to_self, events) = async_channel::unbounded();
@@ -226,7 +231,7 @@ impl<P: Platform> EventLoop<P> {
             keeper_host,
             to_self,
             events,
-            view,
+            view: takeover.view.clone(),
             keeper: None,
             units: None,
             units_checked_at: None,
@@ -252,7 +257,9 @@ impl<P: Platform> EventLoop<P> {
             notes: Vec::new(),
             stalled_change: StalledChange::default(),
             in_flight: InFlight::default(),
-            fencer,
+            fencer: takeover.fencer.clone(),
+            takeover,
+            peer_watch: PeerWatch::default(),
             fence_probes: Default::default(),
             fencing: BTreeSet::new(),
             leaving: false,
@@ -331,6 +338,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Responded(session) => self.session_tracker.responded(session),
             AgentEvent::Program { node, program } => self.programs.record(node, program),
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
+            AgentEvent::TakeoverEnded(failure) => self.peer_watch.attempt_ended(failure, self.platform.now()),
         }
     }
 
@@ -346,6 +354,8 @@ impl<P: Platform> EventLoop<P> {
         self.ping();
         self.report_node_state();
         self.relay_keep_running();
+        self.relay_two_node();
+        self.watch_peer(now);
         if self.current {
             self.bind_units();
             self.run_packages(now);
@@ -393,7 +403,8 @@ impl<P: Platform> EventLoop<P> {
         let is_heard = has_leader_contact(&status, within) && !self.last_proposal_failed;
         let is_sought = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_sought);
         // Giving up would only cause an outage while no other node can take over.
-        if self.isolation.update(is_heard, is_sought && !self.keeps_running(), is_cut_off, now) {
+        let is_sought = is_sought && !self.keeps_running() && !self.votes_in_pair();
+        if self.isolation.update(is_heard, is_sought, is_cut_off, now) {
             let why = match is_cut_off {
                 true => {
                     "this node's `listen` network is down and it reaches the other nodes only over `links`. They \
@@ -427,7 +438,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     /// The keeper, unless it has been disconnected for longer than an upgrade or a reconnection takes.
-    fn present_keeper(&self) -> Option<&Welcome> {
+    pub(super) fn present_keeper(&self) -> Option<&Welcome> {
         let now = self.platform.now();
         let is_away = self.detached.is_some_and(|since| now.since(since) >= KEEPER_BACK_WITHIN);
         self.keeper.as_ref().filter(|_| !is_away)
@@ -454,6 +465,7 @@ impl<P: Platform> EventLoop<P> {
         self.keeper = Some(welcome);
         self.configured = None;
         self.keep_running = Relay::default();
+        (self.peer_watch.relayed, self.peer_watch.demotion_awaited) = (LogIndex(0), None);
         self.configure();
         let whole = self.consensus.read(Knowledge::of);
         self.send_to_keeper(ToKeeper::Learn(Learn::Whole(whole)));
@@ -574,14 +586,16 @@ impl<P: Platform> EventLoop<P> {
         let keys = self.consensus.read(|state| super::self_report::have_keys(state, self.me, nonce, &lease));
         keys.into_iter().for_each(|command| self.propose("have-keys".to_owned(), command));
         self.report_owed_stops();
-        if clean && self.session_tracker.may_register(self.platform.now()) {
+        // A new session would make the peer promote a node that has just given up its vote.
+        let has_departed = self.leaving && self.consensus.read(|state| state.two_node.on);
+        if clean && !has_departed && self.session_tracker.may_register(self.platform.now()) {
             let register = self.consensus.read(|state| super::self_report::register(state, self.me, nonce, &lease));
             let register = register.filter(|_| !self.has_unstopped_services());
             register.into_iter().for_each(|command| self.propose("register".to_owned(), command));
         }
     }
 
-    fn publish(&self) {
+    pub(super) fn publish(&self) {
         let keeper = self.present_keeper();
         let mut lease = keeper.map(|k| k.lease.clone()).unwrap_or_default();
         // A frozen keeper cannot report that its lease has expired.
@@ -597,12 +611,18 @@ impl<P: Platform> EventLoop<P> {
             keeper_waits: self.keeper_waits.clone(),
             scheduling: keeper.map(|k| k.scheduling.clone()),
             lease,
-            silent: self.silent.keys().copied().collect(),
+            silent: self.reported_silent(),
             arriving: self.session_tracker.arriving(self.platform.now()),
             unleased: self.session_tracker.unleased(self.platform.now()),
             newest: self.session_tracker.newest(),
         };
-        self.view.set(Published { local, notes: self.notes.clone(), waits: self.stalled_change.shown() });
+        self.view.set(Published {
+            local,
+            notes: self.notes.clone(),
+            waits: self.stalled_change.shown(),
+            peer_overdue: self.peer_watch.overdue,
+            takeover_failure: self.peer_watch.failure.clone(),
+        });
     }
 
     /// The keeper's session, if it is in the log and its lease has not ended.
@@ -651,7 +671,7 @@ fn is_routine(event: &AgentEvent) -> bool {
 }
 
 /// Whether this node has had contact with a leader within that time. A leader needs contact with a majority.
-fn has_leader_contact(status: &RaftStatus, within: Duration) -> bool {
+pub(super) fn has_leader_contact(status: &RaftStatus, within: Duration) -> bool {
     let heard = if status.role == Role::Leader { status.majority_heard } else { status.leader_heard };
     heard.is_some_and(|ago| ago.duration() < within)
 }

@@ -33,7 +33,9 @@ impl FenceProbes {
     pub(super) async fn failure<P: Platform>(&self, fencer: &Fencer<P>, package: &PackageName) -> Option<String> {
         let (node, name, devices) = fencer.consensus.read(|state| {
             let owner = state.packages.get(package)?.owner.as_ref().filter(|owner| owner.node != fencer.me)?;
-            let is_due = state.must_fence(package, owner.node, owner.session) && state.to_be_fenced().is_empty();
+            let is_needed =
+                state.must_fence(package, owner.node, owner.session) || state.fences_automatically(fencer.me);
+            let is_due = is_needed && state.to_be_fenced().is_empty();
             is_due.then(|| (owner.node, state.name_of(owner.node), state.fence_topology(owner.node)))
         })?;
         let mut probes = self.0.lock().await;

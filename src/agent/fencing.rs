@@ -166,6 +166,12 @@ impl<P: Platform> Fencer<P> {
                 why: format!("this node has not received the fencing request yet (log entry {begun})"),
             };
         }
+        let current = |s: &crate::engine::State| s.fencing.get(&node).is_some_and(|f| f.under_way && f.begun == begun);
+        self.cut_power(node, action, || self.consensus.read(current)).await
+    }
+
+    /// Tries the node's fence levels in order, for as long as `is_wanted` holds.
+    pub(super) async fn cut_power(&self, node: NodeId, action: FenceAction, is_wanted: impl Fn() -> bool) -> FenceSaid {
         let Some((name, devices)) = self.devices(node) else {
             return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
         };
@@ -173,10 +179,9 @@ impl<P: Platform> Fencer<P> {
         if delay > Millis(0) {
             P::Rt::sleep(delay.duration()).await;
         }
-        let current = |s: &crate::engine::State| s.fencing.get(&node).is_some_and(|f| f.under_way && f.begun == begun);
         let (mut failures, mut is_absent) = (Vec::new(), true);
         for level in by_level(&devices) {
-            if !self.consensus.read(current) {
+            if !is_wanted() {
                 return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
             }
             let (index, said) = self.fence_with_level(level, &name, action).await;

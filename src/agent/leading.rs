@@ -311,6 +311,7 @@ impl<P: Platform> EventLoop<P> {
             Step::Collect(session) => self.collect(session, now),
             Step::AddLearner { node, address } => self.change_raft(key, why, RaftChange::Learner(node, address)),
             Step::Promote(node) => self.change_raft(key, why, RaftChange::Voter(node)),
+            Step::Demote(node) => self.change_raft(key, why, RaftChange::Demote(node)),
             Step::Remove(node) => self.change_raft(key, why, RaftChange::Remove(node)),
             Step::FinishChange => self.change_raft(key, why, RaftChange::Finish),
             Step::AddKey { id } => self.propose(key, Command::AddKey { id, key: self.platform.datagram_key() }),
@@ -349,6 +350,7 @@ impl<P: Platform> EventLoop<P> {
             let result = match change {
                 RaftChange::Learner(node, address) => consensus.add_learner(node, address).await,
                 RaftChange::Voter(node) => consensus.promote(node).await,
+                RaftChange::Demote(node) => consensus.demote(node).await,
                 RaftChange::Remove(node) => consensus.remove(node).await,
                 RaftChange::Finish => consensus.finish_change().await,
             };
@@ -435,6 +437,7 @@ fn is_about_next_set(step: &Step) -> bool {
 enum RaftChange {
     Learner(NodeId, SocketAddr),
     Voter(NodeId),
+    Demote(NodeId),
     Remove(NodeId),
     Finish,
 }

@@ -21,6 +21,7 @@
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
 //! - `diagnostics`: each node's report for `pkgctl doctor`.
 //! - `fencing`: runs fence agents on this node or on other members.
+//! - `two_node`: watches the peer in two-node mode. `takeover`: continues without it.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
 pub mod ask;
@@ -64,7 +65,9 @@ mod self_report;
 mod session_tracker;
 mod stalled_change;
 mod steering;
+mod takeover;
 mod tuning;
+mod two_node;
 mod units;
 mod versions;
 mod view;
@@ -79,6 +82,7 @@ use self::event_loop::{AgentEvent, EventLoop};
 use self::fencing::Fencer;
 use self::ops::{KeeperHost, Ops};
 use self::platform::Platform;
+use self::takeover::Takeover;
 use self::versions::MemberVersions;
 use self::view::LocalView;
 use crate::engine::lease::Rules;
@@ -121,6 +125,7 @@ pub struct Agent<P: Platform> {
     view: LocalView,
     keeper_host: KeeperHost<P>,
     fencer: Fencer<P>,
+    takeover: Takeover<P>,
     peers: P::Peers,
     programs: MemberVersions,
 }
@@ -136,6 +141,7 @@ impl<P: Platform> Clone for Agent<P> {
             view: self.view.clone(),
             keeper_host: self.keeper_host.clone(),
             fencer: self.fencer.clone(),
+            takeover: self.takeover.clone(),
             peers: self.peers.clone(),
             programs: self.programs.clone(),
         }
@@ -148,6 +154,12 @@ impl<P: Platform> Agent<P> {
         let view = LocalView::default();
         let keeper_host =
             KeeperHost { platform: parts.platform.clone(), ops: Ops::default(), keeper: parts.keeper.to.clone() };
+        let fencer = Fencer {
+            me: parts.me,
+            platform: parts.platform.clone(),
+            peers: parts.peers.clone(),
+            consensus: parts.consensus.clone(),
+        };
         let agent = Self {
             me: parts.me,
             name: parts.name.clone(),
@@ -156,19 +168,15 @@ impl<P: Platform> Agent<P> {
             platform: parts.platform.clone(),
             view: view.clone(),
             keeper_host: keeper_host.clone(),
-            fencer: Fencer {
-                me: parts.me,
-                platform: parts.platform.clone(),
-                peers: parts.peers.clone(),
-                consensus: parts.consensus.clone(),
-            },
+            takeover: Takeover::new(fencer.clone(), view),
+            fencer,
             peers: parts.peers.clone(),
             programs: MemberVersions::default(),
         };
         let from_keeper = parts.keeper.from.clone();
         let mut changes = parts.consensus.changes();
         let mut progress = parts.consensus.leadership();
-        let event_loop = EventLoop::new(parts, keeper_host, agent.fencer.clone(), view, agent.programs.clone());
+        let event_loop = EventLoop::new(parts, keeper_host, agent.takeover.clone(), agent.programs.clone());
         let to_loop = event_loop.to_self.clone();
         pump::<P, _>(from_keeper, to_loop.clone(), AgentEvent::Keeper);
         let to_follow = to_loop.clone();

@@ -16,7 +16,7 @@ use crate::engine::state::DatagramKey;
 use crate::engine::{Nonce, VoterTime, WallMillis};
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
-use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question};
+use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
@@ -252,6 +252,21 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// Whether anything accepts connections at the address, other than a node that is waiting to join a cluster.
     fn answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
         async { false }
+    }
+
+    /// Whether a machine responds within a second, to a ping or on this port.
+    fn host_answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// Whether a floating address responds within a second, to a ping or, with `uses_arp`, to a duplicate probe.
+    fn address_answers(&self, _ip: IpResource, _uses_arp: bool) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// How long an agent may be unresponsive before its node counts as failed.
+    fn agent_grace(&self) -> Duration {
+        Duration::from_secs(15)
     }
 
     /// Events since the given time from the on-disk history, which reaches further back than the ledger. Oldest first.

@@ -176,7 +176,7 @@ impl<P: Platform> EventLoop<P> {
         }
         self.report_conditions();
         self.advance_rollouts();
-        if self.leaving && !self.left && self.runners.is_empty() {
+        if self.leaving && !self.left && self.runners.is_empty() && !self.awaits_demotion(now) {
             self.left = true;
             self.send_to_keeper(ToKeeper::Retire {
                 why: "all packages on this node are stopped and released".to_owned(),

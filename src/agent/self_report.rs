@@ -31,7 +31,7 @@ pub(super) fn sentence(state: &State, me: NodeId, leader: Option<NodeId>, lease:
 
 /// The `VoterUp` that is due, if any (rules 9 and 11).
 pub(super) fn voter_up(state: &State, me: NodeId, nonce: Nonce, wanted: bool) -> Option<Command> {
-    let votes = state.raft_voters.contains(&me) || state.lease_sets.values().any(|set| set.contains(&me));
+    let votes = state.has_any_vote(me);
     let told = state.voter_lives.get(&me).is_some_and(|life| life.nonce == nonce);
     (votes && (!told || wanted)).then_some(Command::VoterUp { voter: me, nonce })
 }

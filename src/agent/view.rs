@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::api::local::Local;
+use crate::engine::VoterTime;
 use crate::engine::planner::Note;
 
 #[derive(Clone, Debug, Default)]
@@ -13,6 +14,9 @@ pub(super) struct Published {
     pub(super) notes: Vec<Note>,
     /// Why a cluster change is pending. Set only on the leader.
     pub(super) waits: Option<String>,
+    /// In two-node mode, since when the peer has been due for fencing, and why the last attempt failed.
+    pub(super) peer_overdue: Option<VoterTime>,
+    pub(super) takeover_failure: Option<String>,
 }
 
 /// A shared handle to the latest snapshot.

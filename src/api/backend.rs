@@ -12,6 +12,7 @@ use super::types::operations::Namespace;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 pub use crate::api::compat::in_backend::*;
 use crate::engine::event::Event;
+use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
@@ -71,6 +72,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Queries every node in the package's list for unmet requirements.
     fn examine(&self, package: Package) -> impl Future<Output = Vec<Examined>> + Send;
+
+    /// In two-node mode, makes this node the only voter, and returns the log index of that change. With an `action`, the
+    /// peer is fenced first; without one, `by` asserts that it is off. The agent then restarts.
+    fn take_over(
+        &self,
+        _action: Option<FenceAction>,
+        _by: String,
+    ) -> impl Future<Output = Result<LogIndex, BackendError>> + Send {
+        async { Err(BackendError::Refused("this node cannot take over".to_owned())) }
+    }
 
     /// Reloads a resource on a node; returns what was done, or why it failed.
     fn reload(

@@ -85,6 +85,7 @@ impl From<Rejected> for ApiError {
             | Rejected::NotAlone
             | Rejected::RolloutInProgress { .. }
             | Rejected::Replication { .. }
+            | Rejected::TwoNode { .. }
             | Rejected::FormersLeft { .. }
             | Rejected::FormerNode { .. }
             | Rejected::TokenUnknown

@@ -7,6 +7,7 @@ pub mod kv;
 pub mod operations;
 pub mod overview;
 pub mod raft;
+pub(crate) mod two_node;
 pub(crate) mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,6 +15,7 @@ use super::operators;
 use super::print::{Out, when};
 use super::profile::ProfileArg;
 use super::status::{outside, warnings};
+use super::two_node::{TwoNodeArgs, two_node};
 use crate::api::types::{
     Changed, ClusterStatus, DatagramKeys, InitRequest, IssuedToken, JoinRequest, Joined, NodeStatus, Progress,
     RemoveRequest, Status,
@@ -69,6 +70,9 @@ pub enum ClusterArgs {
     Restore(ClusterRestore),
     /// Show the cluster and its members
     Status,
+    /// Let a cluster of two nodes outlast the loss of either, without a witness
+    #[command(subcommand)]
+    TwoNode(TwoNodeArgs),
 }
 
 /// `pkgctl cluster remove`.
@@ -132,6 +136,7 @@ pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(
         ClusterArgs::Backup(backup) => cluster_backup::backup(client, out, backup).await,
         ClusterArgs::Restore(restore) => cluster_backup::restore(client, out, restore).await,
         ClusterArgs::Status => members(client, out).await,
+        ClusterArgs::TwoNode(verb) => two_node(client, out, verb).await,
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) fn both(first: Result<(), Failed>, second: Result<(), Failed>) -> Res
     }
 }
 
-fn restarted(view: &PackageView, since: LogIndex) -> GoalStatus {
+pub(super) fn restarted(view: &PackageView, since: LogIndex) -> GoalStatus {
     let headline = format!("package '{}' is {}", view.name, view.headline());
     match view.state {
         StateWord::Running if is_owned_since(view, since) => {

@@ -13,7 +13,8 @@ use super::client::Client;
 use super::confirm::Typed;
 use super::exit::Failed;
 use super::print::{Out, cell};
-use super::standalone;
+use super::{standalone, two_node};
+use crate::api::types::two_node::PeerStatus;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView, Progress};
 use crate::bounded;
 use crate::config::FILE_LIMIT;
@@ -84,7 +85,8 @@ pub enum FenceArgs {
     On(FenceNode),
     /// Confirm manually that a node is off, so that packages waiting for it to be fenced can start
     ///
-    /// A false confirmation can corrupt data. There is no prompt, except after `raft force-standalone`.
+    /// A false confirmation can corrupt data. There is no prompt, except after `raft force-standalone`. In two-node
+    /// mode, run it on the surviving node, which then takes over.
     Confirm(FenceConfirm),
 }
 
@@ -451,6 +453,9 @@ fn power(said: &FenceSaid) -> String {
 async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction) -> Result<(), Failed> {
     let node = &verb.node;
     let request = FenceOrder { action, force: verb.force };
+    if let Some(peer) = two_node::voting_peer(client, node).await {
+        return take_over(&client.settled(), out, &peer, &request).await;
+    }
     let before = view_of(client, node).await?;
     let devices = devices(client, &before).await?;
     let within = attempt_limit(&devices).duration() + MARGIN;
@@ -473,6 +478,19 @@ async fn order(client: &Client, out: &Out, verb: &FenceEnd, action: FenceAction)
         verify_power(&client.after_change(), out, node, &devices).await?;
     }
     out.say(&format!("{node} was fenced ({})", action.word()));
+    out.value(&changed);
+    Ok(())
+}
+
+/// Fences the peer in two-node mode. The attempt is not stored, so the command always waits for it.
+async fn take_over(client: &Client, out: &Out, peer: &PeerStatus, request: &FenceOrder) -> Result<(), Failed> {
+    let node = &peer.name;
+    let changed = two_node::take_over(client, out, peer, &path(node, "/order"), request).await?;
+    two_node::follow_packages(client, out, peer, changed.index).await?;
+    if request.action == FenceAction::Reboot {
+        wait_for_fencing(&client.after_change(), node, request.action, Some(changed.index)).await?;
+        verify_power(&client.after_change(), out, node, &[]).await?;
+    }
     out.value(&changed);
     Ok(())
 }
@@ -537,6 +555,15 @@ async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
 
 async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), Failed> {
     let node = verb.node.as_ref();
+    if let Some(node) = node
+        && let Some(peer) = two_node::voting_peer(client, node).await
+    {
+        let client = &client.settled();
+        let changed = two_node::take_over(client, out, &peer, &path(node, "/confirm"), &empty_body()).await?;
+        two_node::follow_packages(client, out, &peer, changed.index).await?;
+        out.value(&changed);
+        return Ok(());
+    }
     standalone::confirm_old_cluster_off(client, out, node, &verb.typed).await?;
     let Some(node) = node else {
         let changed = client.call("POST", "/v1/raft/unlisted-off", &empty_body()).await;

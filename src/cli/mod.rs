@@ -62,6 +62,7 @@ mod stop;
 mod switch;
 mod top;
 mod tune;
+mod two_node;
 mod ui;
 pub mod witness;
 

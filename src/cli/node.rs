@@ -16,6 +16,7 @@ use super::exit::Failed;
 use super::follow::GoalStatus;
 use super::forced::ForcedStops;
 use super::print::Out;
+use super::two_node::give_up_vote;
 use crate::api::routes::{Leaving, TermRequest, WithEffects};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
 use crate::engine::view::{PackageView, StateWord};
@@ -185,8 +186,13 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
         }
         Ok::<(), Failed>(())
     };
+    let demoted = async {
+        let result = away.await;
+        give_up_vote(client, out).await;
+        result
+    };
     tokio::select! {
-        done = away => done?,
+        done = demoted => done?,
         () = until_quorum_lost(client) => out.warn(QUORUM_LOST),
     }
     out.value(&forced.added_to(leaving));
@@ -212,6 +218,7 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
         () = until_quorum_lost(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
     };
     if result.is_ok() {
+        give_up_vote(client, out).await;
         out.say(
             "no packages remain on this node. It accepts no packages for two minutes, and then returns to service \
              automatically, or earlier with `pkgctl node undrain NODE`",

@@ -59,14 +59,14 @@ pub async fn plan(client: &Client, out: &Out, verb: &PlanArgs) -> Result<(), Fai
     };
     let Some(node) = &verb.drain else {
         out.value(&forecast);
-        show(out, &forecast);
+        show(client, out, &forecast).await;
         return Ok(());
     };
     let staying = staying(client, node, &forecast).await?;
     let mut value = serde_json::json!(forecast);
     value["staying"] = serde_json::json!(staying);
     out.value(&value);
-    show(out, &forecast);
+    show(client, out, &forecast).await;
     for one in staying {
         out.say(&format!("{} would stay on {node}: {}", one.package, one.why));
     }
@@ -91,7 +91,15 @@ async fn staying(client: &Client, node: &NodeName, forecast: &Forecast) -> Resul
     Ok(staying)
 }
 
-fn show(out: &Out, forecast: &Forecast) {
+/// What follows from the loss of quorum.
+async fn without_quorum(client: &Client) -> &'static str {
+    match super::two_node::mode(client).await.peer.is_some_and(|peer| peer.votes) {
+        true => "failover and synchronously replicated writes would wait for `pkgctl fence confirm`",
+        false => "all packages would stop",
+    }
+}
+
+async fn show(client: &Client, out: &Out, forecast: &Forecast) {
     if forecast.packages.is_empty() {
         out.say("no package would move or stop");
     } else {
@@ -100,7 +108,8 @@ fn show(out: &Out, forecast: &Forecast) {
     }
     match (forecast.majority, forecast.survives) {
         (false, _) => {
-            out.warn("the cluster would lose quorum: all packages would stop, and no changes would be possible")
+            let effect = without_quorum(client).await;
+            out.warn(&format!("the cluster would lose quorum: {effect}, and no changes would be possible"));
         }
         (true, 0) => out.warn("the cluster could not tolerate another failure"),
         (true, _) => {}
@@ -134,7 +143,8 @@ async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
     }
     out.value(&all);
     if !stops.is_empty() {
-        out.warn(&format!("the loss of {} would leave no quorum: all packages would stop", stops.join(" or ")));
+        let effect = without_quorum(client).await;
+        out.warn(&format!("the loss of {} would leave no quorum: {effect}", stops.join(" or ")));
     }
     match rows.is_empty() {
         true if stops.is_empty() => out.say("every running package can fail over after the loss of any one node"),

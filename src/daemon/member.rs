@@ -94,7 +94,9 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         watchdog: start.config.watchdog.clone().map(|path| (path, start.config.watchdog_timeout)),
         start: start.start_keeper,
     });
-    let platform = HostPlatform::new(start.places.clone(), start.systemd.clone(), figures.clone(), targets.clone());
+    let grace = start.config.agent_grace.duration();
+    let platform =
+        HostPlatform::new(start.places.clone(), start.systemd.clone(), figures.clone(), targets.clone(), grace);
     let (name, address, rules) = (start.name.clone(), start.listen, Rules::ALL);
     let (peers_too, link_too) = (peers.clone(), link.clone());
     let http = start.config.http_listen.map(|http| http_address(http, address));
@@ -142,6 +144,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         result = wait_for_shutdown(&agent) => result.map(|()| None),
         record = removal::wait_until_removed(&agent, &peers_too, &state_dir) => Ok(Some(RestartReason::Leave(record))),
         other = timing::changed(&agent, timing) => Ok(Some(RestartReason::Timing(other))),
+        () = agent.restart_required() => Ok(Some(RestartReason::Takeover)),
         // The local API holds the sender.
         Some(order) = ordered.recv() => Ok(Some(order)),
     };
@@ -151,7 +154,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
             witness::unmark(&start.places)?;
             tracing::warn!("{}", record.sentence());
         }
-        Ok(Some(RestartReason::Alone(_))) => {}
+        Ok(Some(RestartReason::Alone(_) | RestartReason::Takeover)) => {}
         Ok(Some(RestartReason::Timing(timing))) => {
             timing.write(&state_dir)?;
             tracing::info!("the cluster timing changed to {timing}: restarting the agent to apply it");
@@ -176,7 +179,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
     };
     match outcome? {
         None => return Ok(Ended::Stopped),
-        Some(RestartReason::Timing(_)) => {}
+        Some(RestartReason::Timing(_) | RestartReason::Takeover) => {}
         Some(RestartReason::Leave(record)) => end_keeper(record.sentence()).await,
         Some(RestartReason::Alone(staged)) if agent.consensus.log_end()?.is_where(&staged.end) => {
             end_keeper("this node is becoming a standalone cluster".to_owned()).await;

@@ -39,11 +39,12 @@ use crate::host::replica;
 use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
+use crate::host::{neighbour, ping};
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
-use crate::package::{Examination, Finding, Millis, Need, NodeName, Package, PackageName, Question, Thing};
+use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question, Thing};
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
@@ -65,11 +66,18 @@ pub(super) struct HostPlatform {
     measuring: Arc<tokio::sync::Mutex<()>>,
     figures: Figures,
     notify: Arc<[Target]>,
+    agent_grace: Duration,
     pub(super) warnings: Warnings,
 }
 
 impl HostPlatform {
-    pub(super) fn new(places: Places, systemd: Arc<Systemd>, figures: Figures, notify: Arc<[Target]>) -> Self {
+    pub(super) fn new(
+        places: Places,
+        systemd: Arc<Systemd>,
+        figures: Figures,
+        notify: Arc<[Target]>,
+        agent_grace: Duration,
+    ) -> Self {
         let services = Arc::new(Services::owned_by(&places.state_dir()));
         let inspector = Arc::new(HostInspector::new(&places.run_dir(), services.clone()));
         let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
@@ -86,6 +94,7 @@ impl HostPlatform {
             measuring,
             figures,
             notify,
+            agent_grace,
             warnings: Warnings::default(),
         }
     }
@@ -270,7 +279,7 @@ impl Platform for HostPlatform {
     }
 
     async fn ping(&self, address: std::net::IpAddr) -> bool {
-        crate::host::ping::answers(address, self.nonce().0).await
+        ping::answers(address, self.nonce().0).await
     }
 
     fn node_warnings(&self) -> Vec<String> {
@@ -283,6 +292,22 @@ impl Platform for HostPlatform {
 
     async fn answers(&self, address: SocketAddr) -> bool {
         presence::answers(address).await
+    }
+
+    async fn host_answers(&self, address: SocketAddr) -> bool {
+        let accepts = tokio::time::timeout(ping::ANSWER_WITHIN, tokio::net::TcpStream::connect(address));
+        let (accepts, echoes) = tokio::join!(accepts, self.ping(address.ip()));
+        matches!(accepts, Ok(Ok(_))) || echoes
+    }
+
+    async fn address_answers(&self, ip: IpResource, uses_arp: bool) -> bool {
+        let echoes = self.ping(ip.address);
+        let (echoes, is_claimed) = tokio::join!(echoes, async { uses_arp && neighbour::is_claimed(ip).await });
+        echoes || is_claimed
+    }
+
+    fn agent_grace(&self) -> Duration {
+        self.agent_grace
     }
 
     async fn measure(&self, over: Duration) -> Result<(Millis, Millis), String> {

@@ -435,6 +435,12 @@ pub enum Command {
         /// The leader's current findings.
         problems: super::outage::ServiceProblems,
     },
+    /// Turns two-node mode on or off.
+    SetTwoNode {
+        on: bool,
+        /// Set for automatic takeovers; see [`super::two_node::TwoNode::fence_delay`].
+        fence_delay: Option<Millis>,
+    },
     /// Outages have begun or ended.
     ReportOutages {
         /// What the leader has detected.

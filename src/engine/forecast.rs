@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::apply::apply;
+use super::apply::{PeerOff, apply, take_over};
 use super::command::{Entry, ReleaseOutcome};
 use super::event::Timeline;
 use super::fence::FenceOutcome;
@@ -35,7 +35,8 @@ pub enum Supposition {
 /// The predicted result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forecast {
-    /// Whether quorum would remain. Without it, all packages stop and nothing can be changed.
+    /// Whether quorum would remain. Without it, nothing can be changed, and all packages stop. In two-node mode they do
+    /// not, and `packages` has the result of a manual takeover.
     pub majority: bool,
     /// How many further simultaneous voter failures the cluster would tolerate.
     pub survives: usize,
@@ -62,8 +63,12 @@ pub struct PackageForecast {
 pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
     let (state_then, by, notes) = (state.clone(), by.to_owned(), Vec::new());
     let mut simulation = Simulation { state: state_then, seen: seen.clone(), by, notes };
+    let mut unconfirmed = None;
     match supposed {
-        Supposition::NodeLost(name) => simulation.lose(name)?,
+        Supposition::NodeLost(name) => {
+            simulation.lose(name)?;
+            unconfirmed = simulation.take_over(name).is_some_and(|me| !state.fences_automatically(me)).then_some(name);
+        }
         Supposition::Said(command) => {
             simulation.apply(command.clone())?;
         }
@@ -78,7 +83,11 @@ pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: 
         let then = simulation.state.packages.get(name);
         if majority { changed(&simulation, name, now, then) } else { stopped(state, name) }
     });
-    Ok(Forecast { majority, survives, packages: changed.collect() })
+    let mut packages: Vec<PackageForecast> = changed.collect();
+    if let Some(name) = unconfirmed {
+        packages.iter_mut().for_each(|one| one.why = format!("after `pkgctl fence confirm {name}`: {}", one.why));
+    }
+    Ok(Forecast { majority: majority && unconfirmed.is_none(), survives, packages })
 }
 
 /// The state once the changes in progress have completed.
@@ -108,6 +117,14 @@ impl Simulation {
         let agreed = lives.map(|(voter, life)| (*voter, life.incarnation)).collect();
         self.seen.agreed.insert(session, Agreement { agreed, timeline: Timeline::default() });
         Ok(())
+    }
+
+    /// In two-node mode, lets the peer of a lost voter take over. Returns that peer.
+    fn take_over(&mut self, lost: &NodeName) -> Option<NodeId> {
+        let peer = self.state.node_named(lost).filter(|node| self.state.has_any_vote(*node))?;
+        let me = self.state.peer_of(peer).filter(|me| self.voters().contains(me))?;
+        take_over(&mut self.state, PeerOff { me, peer, action: None, wall: self.seen.wall, by: self.by.clone() });
+        Some(me)
     }
 
     /// The voters that would be up.
@@ -162,6 +179,7 @@ impl Simulation {
                 | Step::Collect(_)
                 | Step::AddLearner { .. }
                 | Step::Promote(_)
+                | Step::Demote(_)
                 | Step::Remove(_)
                 | Step::FinishChange
                 | Step::StepDown

@@ -32,7 +32,7 @@ impl Level {
     /// Release 0.3.0: nodes report whether resources are contained; resources with processes can be `unfenced`.
     pub const THIRD: Self = Self(3);
     /// Release 0.4.0: PostgreSQL resources have settings and followers, and their copies report details; owed stops,
-    /// probes and flapping are recorded.
+    /// probes and flapping are recorded; there is a two-node mode.
     pub const FOURTH: Self = Self(4);
     /// The level of this binary.
     pub const PROGRAM: Self = Self::FOURTH;
@@ -169,6 +169,7 @@ impl Command {
         match self {
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
+            Command::SetTwoNode { .. } => Level::FOURTH,
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,
             Command::SayInterfaces { .. }

@@ -8,7 +8,7 @@
 //! - [`preflight`]: the check before a voluntary stop. `switchover`: readiness reports, rollback and backoff.
 //! - [`supervisor`]: starts, monitors and stops a package's resources. [`lane`]: limits concurrent starts.
 //! - [`lease`]: the lease protocol (holder, promiser, collector) and its messages.
-//! - `tolerance`: how many node failures the quorums tolerate.
+//! - `tolerance`: how many node failures the quorums tolerate. [`two_node`]: a pair without a witness.
 //! - [`fence`]: external fencing. [`standalone`]: forcing a node without quorum to run alone.
 //! - [`dependencies`]: dependencies between packages. [`everywhere`]: resources that run on every listed node.
 //! - [`retry`]: backoff after failures. [`maintenance`]: maintenance mode.
@@ -78,6 +78,7 @@ pub(crate) mod switchover;
 pub mod time;
 pub(crate) mod tolerance;
 pub mod tuning;
+pub mod two_node;
 pub mod view;
 
 pub use crate::engine::compat::in_engine::*;

@@ -93,6 +93,8 @@ pub enum Rejected {
     /// An update or restart has not ended yet.
     #[error("an update or restart of package '{package}' is in progress; wait for it, or run `pkgctl halt {package}`")]
     RolloutInProgress { package: PackageName },
+    #[error("cannot change two-node mode: {why}; nothing was changed")]
+    TwoNode { why: String },
     /// The change would endanger replicated data, or its copies have changed meanwhile.
     #[error("{why}")]
     Replication {

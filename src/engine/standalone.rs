@@ -146,8 +146,10 @@ pub enum NotAlone {
 /// [`NotAlone`].
 pub fn may_go_standalone(state: &State, me: NodeId) -> Result<(&Cluster, &Node), NotAlone> {
     let old = state.cluster.as_ref().ok_or(NotAlone::NoCluster)?;
-    let node = state.nodes.get(&me).filter(|_| state.raft_voters.contains(&me)).ok_or(NotAlone::NoVoter)?;
-    if state.raft_voters.len() < 2 {
+    // In a pair, the only voter may be the node that was lost.
+    let is_eligible = state.raft_voters.contains(&me) || state.peer_of(me).is_some();
+    let node = state.nodes.get(&me).filter(|_| is_eligible).ok_or(NotAlone::NoVoter)?;
+    if state.raft_voters.iter().all(|voter| *voter == me) {
         return Err(NotAlone::OnlyVoter);
     }
     Ok((old, node))

@@ -27,6 +27,7 @@ use super::retry::Failures;
 use super::rollout::Rollout;
 use super::standalone::Standalone;
 use super::switchover::Switchovers;
+use super::two_node::TwoNode;
 use super::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis, wording,
 };
@@ -146,6 +147,9 @@ pub struct State {
     /// The leader's findings about packages whose owner reports them as running, from level 4 on.
     #[serde(default, skip_serializing_if = "ServiceProblems::is_empty")]
     pub service_problems: ServiceProblems,
+    /// The settings of two-node mode, from level 4 on.
+    #[serde(default, skip_serializing_if = "TwoNode::is_unused")]
+    pub two_node: TwoNode,
     /// Set from force-standalone until an operator ends standalone mode.
     #[serde(default, rename = "fallback")]
     pub standalone: Option<Standalone>,

@@ -44,7 +44,9 @@ impl<'a> Tolerance<'a> {
         let is_needed = |node: &NodeId| {
             let mut others = &self.up - &ending;
             others.remove(node);
-            Self::of(self.state, others).spare().is_none()
+            // In two-node mode, a node gives up its vote when it shuts down.
+            let can_hand_over = self.state.peer_of(*node).is_some_and(|peer| others.contains(&peer));
+            (!can_hand_over || ending.contains(node)) && Self::of(self.state, others).spare().is_none()
         };
         self.up.intersection(&self.state.raft_voters).copied().filter(is_needed).collect()
     }

@@ -45,6 +45,7 @@ pub(crate) mod loopback_demo;
 pub mod mounts;
 pub mod nd;
 pub mod needs;
+pub(crate) mod neighbour;
 pub mod netlink;
 pub mod own_files;
 pub mod packets;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::nd::internet_checksum;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The message types of a request and its reply.
 const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);

@@ -21,7 +21,7 @@ const LEVEL_COMMENT: &str = "# level ";
 pub(super) const TWO_MACHINES: (&str, &str) = (
     "two machines",
     "a two-node cluster loses quorum when either node fails: add a third machine, which can be a small witness (run `pkgctl \
-     cluster join TOKEN --witness` on it)",
+     cluster join TOKEN --witness` on it), or run `pkgctl cluster two-node on`",
 );
 
 /// Instructions for a notification target that mails these recipients.

@@ -24,7 +24,7 @@ pub use crate::resource::port::AddressStep;
 pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 
 /// Version of this protocol.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 /// Oldest version that is served.
 pub const OLDEST_VERSION: u32 = 1;
 /// The first version that supports [`Op::Run`].
@@ -36,6 +36,8 @@ pub(crate) const EXTENDS_LEASES: u32 = 4;
 /// The first version in which a keeper supports address options, health ports, announced routes, bind and network
 /// mounts, and the profile `fastest`.
 pub(crate) const STEERS: u32 = 5;
+/// The first version that supports two-node mode.
+pub(crate) const PAIRS: u32 = 6;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
@@ -56,6 +58,12 @@ pub enum ToKeeper {
     Learn(Learn),
     /// Whether to extend the lease without the voters (rule 25). Requires version 4.
     KeepRunning(Order),
+    /// Whether this keeper's own ack suffices in a lease set of two. Requires version 6.
+    TwoNode {
+        on: bool,
+        /// The entry that set the mode. The keeper ignores older ones, which a restarted agent may send.
+        index: LogIndex,
+    },
     /// The agent is healthy: its store is open, and within the last 5 s it has applied up to a known leader's commit
     /// index or was waiting for an election. The keeper stops renewing after `agent_grace` without this message.
     Alive,

@@ -146,6 +146,7 @@ pub(super) struct Inner<Rt: AsyncRuntime, P: Peers> {
     pub(super) stall: super::fit::StallWatch<Rt>,
     pub(super) log: LogStore,
     pub(super) snapshots: SnapshotFiles,
+    pub(super) disk_time: DiskTime,
     pub(super) arrivals: Arrivals,
     pub(super) acknowledgements: Acknowledgements,
     /// Wakes the compaction task. Closing it stops the task.
@@ -228,6 +229,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             stall,
             log,
             snapshots,
+            disk_time,
             arrivals,
             acknowledgements,
             wakeup,

@@ -106,8 +106,6 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     ///
     /// # Errors
     /// When no voter would remain, this node is not the leader, or another change is in progress.
-    #[doc(hidden)]
-    #[deprecated(note = "pkgctl does not use this")]
     pub async fn demote(&self, node: NodeId) -> Result<LogIndex, MembersError> {
         let status = self.leading()?;
         if status.voters == BTreeSet::from([node]) {

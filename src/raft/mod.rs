@@ -7,6 +7,7 @@
 //! - [`peers`]: the interface for outgoing RPC. `service`: incoming RPC. `arrival`: receives snapshots.
 //! - [`compact`]: snapshots and log compaction. [`status`] and [`fit`]: status and health.
 //! - [`standalone`]: builds the store of a one-node cluster from the log of a node that is forced standalone.
+//! - `takeover`: makes this node the only voter of a pair.
 //! - `bind`: implementations of openraft's traits.
 //! - [`applied`] and [`feed`]: the replicated state, and its changes in log order.
 //! - `commit_mark`: persists the commit index. `reverted`: followers that have lost acknowledged entries.
@@ -32,6 +33,7 @@ mod service;
 pub mod standalone;
 pub mod status;
 pub mod store;
+mod takeover;
 pub mod watched;
 
 pub use crate::raft::compat::in_raft::*;

@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 
 use openraft::AsyncRuntime;
 
+use super::applied::AppliedState;
 use super::consensus::Consensus;
 use super::peers::Peers;
 use super::record::{LogMark, Member, Membership, Vote};
@@ -25,7 +26,7 @@ pub struct LogEnd {
     last: Option<LogMark>,
     applied: Option<LogMark>,
     /// The highest term that this node has seen.
-    term: u64,
+    pub(super) term: u64,
 }
 
 impl LogEnd {
@@ -53,12 +54,20 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// # Errors
     /// When the store has failed.
     pub fn whole_log(&self) -> io::Result<Arc<State>> {
+        Ok(self.apply_whole_log()?.state)
+    }
+
+    /// [`Self::whole_log`] with the newest membership.
+    pub(crate) fn apply_whole_log(&self) -> io::Result<AppliedState> {
         let mut all = self.inner.shared.applied.read().unwrap_or_else(PoisonError::into_inner).clone();
         let first = all.head.last.map_or(0, |last| last.index + 1);
-        for record in self.inner.log.records(first..u64::MAX)? {
+        for (index, record) in (first..).zip(self.inner.log.records(first..u64::MAX)?) {
+            if record.mark.index != index {
+                return Err(io::Error::other("a snapshot is being installed"));
+            }
             all.apply(&self.inner.shared.rules, record.mark, &record.payload);
         }
-        Ok(all.state)
+        Ok(all)
     }
 }
 

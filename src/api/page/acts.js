@@ -164,7 +164,10 @@ export function outcome({ majority, survives, packages }) {
       h(
         "p",
         { class: "alarm" },
-        "The cluster would lose quorum: all packages would stop and no changes would be possible.",
+        // Only in two-node mode do packages outlast the loss of quorum.
+        nowhere === 0
+          ? "The cluster would lose quorum: no failover and no changes would be possible without an operator."
+          : "The cluster would lose quorum: packages would stop and no changes would be possible.",
       ),
     packages.length === 0 && h("p", {}, "No packages are affected."),
     packages.length > NAMED_MAX &&

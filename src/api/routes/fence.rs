@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use futures::future::join_all;
 
 use super::body::{Body, By, PathName};
-use super::confirm_off;
 use super::packages::change;
+use super::{confirm_off, two_node};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
@@ -166,13 +166,28 @@ pub async fn order<D: Backend>(
     by: By,
     Body(order): Body<FenceOrder>,
 ) -> Answer<Changed> {
-    let (node, _) = resolve_node(&backend, &given)?;
+    let (node, id) = resolve_node(&backend, &given)?;
+    if two_node::voting_peer(&backend) == Some(id) {
+        require_device(&backend, &node, id)?;
+        if !order.force && members(&backend).iter().any(|(member, _)| *member == id) {
+            return Err(Rejected::FenceLives { node }.into());
+        }
+        return two_node::take_over(&backend, Some(order.action), by).await;
+    }
+    if backend.read(|state| state.peer_of(id).is_some() && state.has_any_vote(id)) {
+        let text =
+            format!("in two-node mode, only the other node can fence {node}; nothing was changed. Run this there");
+        return Err(ApiError::conflict(text));
+    }
     change(&backend, Command::OrderFence { node, action: order.action, force: order.force }, by).await
 }
 
 /// `POST /v1/fences/N/confirm`: records the operator's confirmation that the node is off.
 pub async fn confirm<D: Backend>(State(backend): State<D>, PathName(given): PathName, by: By) -> Answer<Changed> {
     let (node, id) = resolve_node(&backend, &given)?;
+    if two_node::voting_peer(&backend) == Some(id) {
+        return two_node::take_over(&backend, None, by).await;
+    }
     confirm_off::check(&backend, id).await?;
     let who = by.0.clone();
     let changed = change(&backend, Command::ConfirmFence { node: node.clone() }, by).await?;

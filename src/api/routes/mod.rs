@@ -19,6 +19,7 @@ mod nodes;
 mod overview;
 mod packages;
 mod page;
+mod pair_status;
 mod permits;
 mod plain;
 mod plan;
@@ -30,6 +31,7 @@ mod rollout;
 mod standby;
 mod status;
 mod switchover;
+mod two_node;
 
 use std::sync::Arc;
 
@@ -102,6 +104,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/cluster/remove", post(cluster::remove::<D>))
         .route("/v1/cluster/keep", post(cluster::keep::<D>))
         .route("/v1/cluster/profile", put(cluster::set_profile::<D>))
+        .route("/v1/cluster/two-node", get(two_node::show::<D>).put(two_node::set::<D>))
         .route("/v1/tune", post(cluster::tune::<D>))
         .route("/v1/cluster/rotate-key", post(cluster::rotate_key::<D>))
         .route("/v1/cluster/clients", get(clients::list::<D>))

@@ -28,6 +28,7 @@ fn required_role(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/status"
         | "/v1/overview"
         | "/v1/changes"
+        | "/v1/cluster/two-node"
         | "/v1/incidents"
         | "/v1/plan"
         | "/v1/raft"

@@ -8,6 +8,7 @@ use axum::extract::State;
 use serde::Deserialize;
 
 use super::body::QueryParams;
+use super::pair_status;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
@@ -118,7 +119,9 @@ pub(super) fn cluster_status(
     let unresponsive_agents = leader.map(|leader| unresponsive_agents(state, local, leader)).unwrap_or_default();
     let reverted: BTreeSet<NodeId> = leader.unwrap_or(raft).reverted().collect();
     let unresponsive_agents = &unresponsive_agents - &reverted;
-    let survives = tolerance(state, local, leader.unwrap_or(raft)).failures();
+    let is_tolerant_pair =
+        leader.is_some_and(|leader| pair_status::tolerates_failure(state, &usable_voters(state, local, leader)));
+    let survives = if is_tolerant_pair { 1 } else { tolerance(state, local, leader.unwrap_or(raft)).failures() };
     let messages = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
     let apart: BTreeSet<NodeId> = local.lease.apart.keys().copied().collect();
     let unreached = (!apart.is_empty()).then(|| {
@@ -177,7 +180,7 @@ fn node_status(state: &ClusterState, id: NodeId, node: &Node, local: &Local) -> 
         address: node.address,
         voter: state.raft_voters.contains(&id),
         witness: node.witness,
-        lease_voter: state.lease_sets.last_key_value().is_some_and(|(_, set)| set.contains(&id)),
+        lease_voter: state.grants_leases(id),
         session,
         owns: owned.map(|(name, _)| name.to_string()).collect(),
         silent: session.is_some_and(|s| local.silent.contains(&s)) && id != local.node,
@@ -203,11 +206,15 @@ fn live_voters(state: &ClusterState, local: &Local) -> BTreeSet<NodeId> {
     state.raft_voters.intersection(&present(state, local)).copied().collect()
 }
 
-/// Counts the voters whose keeper, agent and log all work. Only a leader's `raft` has the last two facts.
 fn tolerance<'a>(state: &'a ClusterState, local: &Local, raft: &RaftStatus) -> Tolerance<'a> {
+    Tolerance::of(state, usable_voters(state, local, raft))
+}
+
+/// The voters whose keeper, agent and log all work. Only a leader's `raft` has the last two facts.
+fn usable_voters(state: &ClusterState, local: &Local, raft: &RaftStatus) -> BTreeSet<NodeId> {
     let mut unusable = unresponsive_agents(state, local, raft);
     unusable.extend(raft.reverted());
-    Tolerance::of(state, &live_voters(state, local) - &unusable)
+    &live_voters(state, local) - &unusable
 }
 
 /// How long a peer's agent has been silent. If it has never answered this leader, the time counts from the previous leader's
@@ -245,7 +252,7 @@ fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<
         }
         2 => all.push(format!("two voters: the cluster {NoTolerance}, because losing either node stops the other; add a third node \
              or a witness, a vote-only node that can be small and remote (run `pkgctl cluster token` here, then `pkgctl \
-             cluster join TOKEN --witness` on the witness)")),
+             cluster join TOKEN --witness` on the witness); without a third machine, run `pkgctl cluster two-node on`")),
         _ => {}
     }
     if absent.is_empty() {
@@ -346,7 +353,15 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
 
 fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
-    all.extend(standalone_warning(state).into_iter().chain(tolerance_warnings(state, local, answering)));
+    all.extend(standalone_warning(state));
+    let peer = state.peer_of(local.node);
+    all.extend(match peer {
+        Some(peer) => {
+            let is_up = present(state, local).contains(&peer) && answering.contains(&peer);
+            pair_status::warnings(state, raft, local, peer, is_up)
+        }
+        None => tolerance_warnings(state, local, answering),
+    });
     all.extend(watchdog_warnings(state, local));
     all.extend(state.told.iter().filter_map(|(target, delivery)| {
         let Lost { count, why, .. } = delivery.lost.as_ref()?;
@@ -377,7 +392,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
                 .to_owned(),
         );
     }
-    if raft.leader.is_none() && !state.coverage.is_on() {
+    if raft.leader.is_none() && !state.coverage.is_on() && peer.is_none() {
         all.push(format!(
             "{NoLeader} known to this node: changes are blocked, but packages keep running while a majority of \
              keepers is reachable"

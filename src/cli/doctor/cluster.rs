@@ -7,7 +7,7 @@ use crate::cli::print::{count, when};
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = survey.gaps.clone();
-    findings.extend(quorum(survey));
+    findings.extend(if survey.two_node.peer.is_some() { pair(survey) } else { quorum(survey) });
     for node in &survey.cluster.nodes {
         let name = &node.name;
         if survey.is_down(name) {
@@ -62,6 +62,24 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     findings
 }
 
+/// In two-node mode, a manual takeover is the operator's choice, and only the status warning mentions it.
+fn pair(survey: &Survey) -> Option<Finding> {
+    let nodes = survey.cluster.nodes.iter();
+    let absent = list(nodes.filter(|node| !node.lease_voter || survey.is_down(&node.name)).map(|node| &node.name));
+    let message = if survey.status.stale {
+        "the two nodes are not in contact, so failover is impossible and standbys were not checked".to_owned()
+    } else if !absent.is_empty() {
+        format!("{absent} is down or has no vote, and cannot take over")
+    } else if survey.cluster.lease_sets_changing {
+        "a node is still regaining its vote, and cannot take over yet".to_owned()
+    } else if survey.two_node.auto_fence && survey.cluster.survives == 0 {
+        "automatic fencing is on, but would not take place now".to_owned()
+    } else {
+        return None;
+    };
+    Some(Finding::problem("quorum", message, "see `pkgctl status` and docs/guides/two-nodes.md"))
+}
+
 fn quorum(survey: &Survey) -> Option<Finding> {
     let voters: Vec<_> = survey.cluster.nodes.iter().filter(|node| node.voter).map(|node| &node.name).collect();
     let down = list(voters.iter().filter(|name| survey.is_down(name)));
@@ -80,9 +98,11 @@ fn quorum(survey: &Survey) -> Option<Finding> {
     } else if survey.cluster.survives > 0 {
         return None;
     } else if voters.len() < 3 {
+        let is_pair = voters.len() == 2 && survey.cluster.nodes.iter().all(|node| !node.witness);
+        let alternative = if is_pair { ", or run `pkgctl cluster two-node on`" } else { "" };
         (
             format!("with {}, the loss of a node stops the cluster", count(voters.len(), "voter", "voters")),
-            "add nodes or a witness with `pkgctl cluster join` until there are three voters".to_owned(),
+            format!("add nodes or a witness with `pkgctl cluster join` until there are three voters{alternative}"),
         )
     } else if is_changing {
         let action = if down.is_empty() { "wait for the change".to_owned() } else { format!("restore {down}") };

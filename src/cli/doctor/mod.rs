@@ -92,7 +92,10 @@ pub(super) async fn doctor(client: &Client, out: &Out, verb: &Doctor) -> Result<
         return Err(Failed::outcome(message).with_found(&result));
     }
     let failures = count(survives, "node failure", "node failures");
-    out.say(&format!("the cluster is ready for a failover, and tolerates {failures}"));
+    out.say(&match survives {
+        0 => "the pair is ready for a reboot, and for a manual takeover with `pkgctl fence confirm`".to_owned(),
+        _ => format!("the cluster is ready for a failover, and tolerates {failures}"),
+    });
     out.value(&result);
     Ok(())
 }

@@ -53,8 +53,9 @@ fn placement(survey: &Survey, view: &PackageView) -> Vec<Finding> {
 /// Packages that would run nowhere after the loss of a node, as in `pkgctl plan --worst`.
 fn standbys(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
+    let can_take_over = survey.two_node.on && survey.cluster.nodes.iter().all(|node| node.voter);
     // The loss of quorum is reported once, not for every package.
-    for (lost, forecast) in survey.losses.iter().filter(|(_, forecast)| forecast.majority) {
+    for (lost, forecast) in survey.losses.iter().filter(|(_, forecast)| forecast.majority || can_take_over) {
         for stranded in forecast.packages.iter().filter(|package| package.to.is_none()) {
             let name = &stranded.package;
             let message = format!("'{name}' would run nowhere if {lost} failed: {}", stranded.why);

@@ -84,7 +84,7 @@ fn fence_device(survey: &Survey, node: &NodeName, tests: &[FenceTest]) -> Option
         view.nodes.iter().any(|listed| listed.name == *node)
             && view.resources.iter().any(|one| one.guarantee == Guarantee::Nothing.word())
     };
-    Some(match active(&survey.status).any(needs_fencing) {
+    Some(match survey.two_node.auto_fence || active(&survey.status).any(needs_fencing) {
         true => Finding::problem("fence", message, remedy),
         false => Finding::advice("fence", message, remedy),
     })

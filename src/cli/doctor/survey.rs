@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::Finding;
 use crate::api::types::diagnostics::NodeDiagnostics;
+use crate::api::types::two_node::TwoNodeStatus;
 use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceTest, FenceView, PackageDetail, Status, WorkedOn};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
@@ -24,6 +25,7 @@ const CONCURRENT_CHECKS: usize = 4;
 pub(super) struct Survey {
     pub status: Status,
     pub cluster: ClusterStatus,
+    pub two_node: TwoNodeStatus,
     pub nodes: Vec<NodeDiagnostics>,
     /// This and the following results need a leader, and are empty without one.
     pub maintenance: Vec<WorkedOn>,
@@ -95,6 +97,7 @@ impl Survey {
         Ok(Self {
             status,
             cluster,
+            two_node: crate::cli::two_node::mode(client).await,
             nodes,
             maintenance,
             fences,

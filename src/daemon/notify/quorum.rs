@@ -19,7 +19,7 @@ use crate::daemon::platform::HostPlatform;
 use crate::engine::notice::{Alert, Notice, Severity};
 use crate::engine::state::Desired;
 use crate::engine::tolerance::Tolerance;
-use crate::engine::{LogIndex, WallMillis};
+use crate::engine::{LogIndex, State, WallMillis};
 use crate::package::{Millis, PackageName};
 
 const PROBE_EVERY: Duration = Duration::from_secs(2);
@@ -27,6 +27,9 @@ const PROBE_EVERY: Duration = Duration::from_secs(2);
 const LOST_AFTER: Duration = Duration::from_secs(10);
 /// How long it must be back, so that a flapping link is reported once.
 const RESTORED_AFTER: Duration = Duration::from_secs(5);
+
+const PEER_LOST: &str = "the other node of the pair does not respond. No package can fail over, and synchronously \
+     replicated writes may wait, until that node returns, is fenced or is confirmed off";
 
 /// Whether this node has quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +64,10 @@ pub(super) async fn watch(agent: &Agent<HostPlatform>, quorum: watch::Sender<Quo
 }
 
 async fn missing(agent: &Agent<HostPlatform>) -> Option<&'static str> {
+    let is_pair = agent.read(|state| state.peer_of(agent.me).is_some());
     if agent.linearize().await.is_err() {
         return Some(match agent.read(|state| state.coverage.is_on()) {
+            _ if is_pair => PEER_LOST,
             true => "it cannot reach a majority of the voters; packages keep running because of `--keep-running`",
             false => {
                 "it cannot reach a majority of the voters; without a majority, packages stop when their leases expire"
@@ -70,6 +75,13 @@ async fn missing(agent: &Agent<HostPlatform>) -> Option<&'static str> {
         });
     }
     let silent = agent.local().silent;
+    let is_lost = |state: &State, peer| {
+        let both_vote = state.lease_sets.values().any(|set| set.contains(&peer) && set.contains(&agent.me));
+        both_vote && !state.present(&silent).contains(&peer)
+    };
+    if agent.read(|state| state.peer_of(agent.me).is_some_and(|peer| is_lost(state, peer))) {
+        return Some(PEER_LOST);
+    }
     if agent.read(|state| Tolerance::of(state, state.present(&silent)).lacks_only_lease_quorum()) {
         return Some("a voter failed during a change of voters, and no package can fail over until it returns");
     }

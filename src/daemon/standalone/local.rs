@@ -43,6 +43,8 @@ pub(crate) enum RestartReason {
     Leave(Record),
     /// The cluster's timing has changed.
     Timing(Timing),
+    /// A takeover in two-node mode has stopped Raft.
+    Takeover,
 }
 
 /// The backend of the routes that exist only on the local socket.
@@ -78,7 +80,9 @@ impl Local {
         let state = self.whole_log()?;
         let responsive = self.answering(&state).await;
         let voters = state.raft_voters.len();
-        let has_quorum = linear || responsive.len() + 1 >= majority(voters);
+        let me = self.agent.me;
+        let is_demoted = state.peer_of(me).is_some() && !state.raft_voters.contains(&me);
+        let has_quorum = linear || responsive.len() + usize::from(!is_demoted) >= majority(voters);
         let why = has_quorum.then(|| {
             let names: Vec<String> = responsive.iter().map(|id| state.name_of(*id)).collect();
             format!(

@@ -233,8 +233,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
         return Ok(Reply::Already);
     }
     let name = step.member(node)?;
-    let votes = step.state.raft_voters.contains(&node) || step.state.lease_sets.values().any(|set| set.contains(&node));
-    if votes || !step.state.is_idle(node) {
+    if step.state.has_any_vote(node) || !step.state.is_idle(node) {
         return Err(Rejected::Invalid(format!("{name} is still a voter or owns a package")));
     }
     // Rule 21a: the session owns nothing and can receive nothing, so it ends without agreements.
@@ -280,6 +279,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     keys::request_rotation(step, &wording::key_exposed(step.state.level, &name));
     let why = wording::node_removed(step.state.level, &name, node);
     step.record(NewEvent::new("removed", why).node(Some(name)));
+    super::two_node::end_if_obsolete(step);
     Ok(Reply::Done)
 }
 

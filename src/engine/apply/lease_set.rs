@@ -62,6 +62,7 @@ pub(super) fn retire(step: &mut Step, set: SetId) -> Result<Reply, Rejected> {
     step.fact(Fact::SetRetired { set });
     let why = wording::lease_voters_retired(step.state.level, names(step, &members));
     step.record(NewEvent::new("lease_set", why));
+    super::two_node::end_if_obsolete(step);
     Ok(Reply::Done)
 }
 

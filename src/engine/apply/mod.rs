@@ -30,6 +30,7 @@ mod session;
 mod standalone;
 mod step;
 mod switchover;
+mod two_node;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -39,6 +40,7 @@ use std::collections::BTreeSet;
 pub use self::cluster::removal_waits_for_nobody;
 use self::step::Step;
 pub(crate) use self::step::clip;
+pub(crate) use self::two_node::{PeerOff, check_two_node, take_over};
 use super::command::Entry;
 use super::kv::Key;
 use super::lease::{Fact, Rules};
@@ -171,6 +173,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),
+        Command::SetTwoNode { on, fence_delay } => two_node::set(step, *on, *fence_delay),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),
         Command::RotateKey => keys::rotate(step),

@@ -33,7 +33,7 @@ pub const TIMEOUT_DEFAULT: Millis = Millis::from_secs(60);
 pub const RETRY_FIRST: Millis = Millis::from_secs(5);
 /// Longest pause between two attempts.
 pub const RETRY_MAX: Millis = Millis::from_secs(80);
-const BACKOFF: Backoff = Backoff { first: RETRY_FIRST.duration(), max: RETRY_MAX.duration() };
+pub(crate) const BACKOFF: Backoff = Backoff { first: RETRY_FIRST.duration(), max: RETRY_MAX.duration() };
 /// How a node is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

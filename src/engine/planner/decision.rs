@@ -71,6 +71,8 @@ pub enum Step {
     AddLearner { node: NodeId, address: SocketAddr },
     /// Give a learner that has caught up a vote in Raft.
     Promote(NodeId),
+    /// Make a voter a learner, because it is shutting down in two-node mode.
+    Demote(NodeId),
     /// Remove a voter or learner from Raft.
     Remove(NodeId),
     /// Complete a change of voters that a previous leader left unfinished. Until then, quorum also requires a majority
@@ -121,6 +123,7 @@ impl fmt::Display for Step {
             Step::Collect(session) => write!(f, "collect agreements to expire session {session}"),
             Step::AddLearner { node, address } => write!(f, "add learner {node} at {address}"),
             Step::Promote(node) => write!(f, "make {node} a voter"),
+            Step::Demote(node) => write!(f, "make {node} a learner"),
             Step::Remove(node) => write!(f, "remove {node} from Raft"),
             Step::FinishChange => f.write_str("finish the change of voters"),
             Step::StepDown => f.write_str("transfer leadership"),
@@ -192,6 +195,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportStop { .. }
         | Command::ReportProbes { .. }
         | Command::ReportService { .. }
+        | Command::SetTwoNode { .. }
         | Command::SayTold { .. }
         | Command::AddKey { .. }
         | Command::HaveKeys { .. }

@@ -6,6 +6,8 @@
 //! a new leader can continue from it.
 //!
 //! A removal takes the node's votes last, so a stalled removal costs no redundancy.
+//!
+//! In two-node mode, a node that shuts down takes the same steps, but remains a learner (P2 and P3).
 
 use std::collections::BTreeSet;
 
@@ -18,13 +20,15 @@ use crate::package::PackageName;
 
 /// The next step of a membership change, if one is due.
 pub(super) fn follow(state: &State, seen: &Observations, plan: &mut Plan) {
-    if let Some(first) = step_down(state, seen).or_else(|| witness_leads(state, seen)).or_else(|| finish(seen)) {
+    let transfer =
+        step_down(state, seen).or_else(|| witness_leads(state, seen)).or_else(|| leader_departs(state, seen));
+    if let Some(first) = transfer.or_else(|| finish(seen)) {
         plan.decisions.push(first);
         return;
     }
     let step = match lease_sets(state) {
         Sets::Two { old, newer } => Some(retire(state, seen, old, newer)),
-        Sets::Current => remove(state, seen).or_else(|| grow(state, seen)),
+        Sets::Current => remove(state, seen).or_else(|| demote(state, seen)).or_else(|| grow(state, seen)),
         Sets::Behind => next_set(state, seen),
     };
     plan.waits = waits(state, seen);
@@ -141,16 +145,41 @@ fn witness_leads(state: &State, seen: &Observations) -> Option<Decision> {
     Some(Decision { step: Step::StepDown, why })
 }
 
+/// P2: a leader that shuts down hands over before it gives up its vote.
+fn leader_departs(state: &State, seen: &Observations) -> Option<Decision> {
+    let me = seen.me.filter(|me| state.is_departing(*me) && !seen.raft_changing)?;
+    state.peer_of(me).filter(|peer| is_responsive(state, seen, *peer))?;
+    Some(Decision { step: Step::StepDown, why: format!("the leader {} is shutting down", state.name_of(me)) })
+}
+
+/// P2: once a node that shuts down is in no lease set, it becomes a learner.
+fn demote(state: &State, seen: &Observations) -> Option<Decision> {
+    let is_due = |peer: &NodeId| state.raft_voters.contains(peer) && state.is_departing(*peer) && !seen.raft_changing;
+    let peer = state.peer_of(seen.me?).filter(is_due)?;
+    Some(Decision { step: Step::Demote(peer), why: format!("{} is shutting down", state.name_of(peer)) })
+}
+
+/// Whether both the node's keeper and its agent respond.
+fn is_responsive(state: &State, seen: &Observations, node: NodeId) -> bool {
+    state.present(&seen.presumed_down()).contains(&node) && seen.answering.contains(&node)
+}
+
+/// P3: a single voter would lose its quorum by promoting a node that is down, or is about to be.
+fn stays_up(state: &State, seen: &Observations, node: NodeId) -> bool {
+    let has_lease = state.session_of(node).is_some_and(|session| seen.barred().get(session).is_none());
+    has_lease && is_responsive(state, seen, node) && !state.is_ending(node) && !state.to_be_fenced().contains(&node)
+}
+
 /// A change of voters takes two steps, and the leader may have failed between them.
 fn finish(seen: &Observations) -> Option<Decision> {
     let why = "a previous leader left a Raft membership change unfinished".to_owned();
     seen.raft_half_changed.then_some(Decision { step: Step::FinishChange, why })
 }
 
-/// Raft's voters, except those that are ready for removal. A node keeps its votes while it owns packages, so that a
-/// stalled removal costs no redundancy.
+/// Raft's voters, except those that are ready for removal or demotion. A node keeps its votes while it owns packages,
+/// so that a stalled removal costs no redundancy.
 fn staying(state: &State) -> BTreeSet<NodeId> {
-    state.raft_voters.iter().filter(|id| !is_removable(state, **id)).copied().collect()
+    state.raft_voters.iter().filter(|id| !is_removable(state, **id) && !state.is_departing(**id)).copied().collect()
 }
 
 fn is_removable(state: &State, node: NodeId) -> bool {
@@ -214,7 +243,8 @@ fn grow(state: &State, seen: &Observations) -> Option<Decision> {
     let joined = |node: &&NodeId| {
         state.nodes.contains_key(node) && !state.raft_voters.contains(node) && !state.leaving.contains(node)
     };
-    let node = *seen.caught_up.iter().find(joined)?;
+    let node =
+        *seen.caught_up.iter().filter(joined).find(|node| !state.two_node.on || stays_up(state, seen, **node))?;
     let why = format!("{} has joined and its log has caught up", state.name_of(node));
     Some(Decision { step: Step::Promote(node), why })
 }

@@ -121,8 +121,8 @@ fn owner(element: Element<'_>) -> &str {
 fn reason(name: &str) -> &'static str {
     match name {
         "no-quorum-policy" => {
-            "a node that loses quorum kills its packages, to prevent split-brain: use three nodes, or two and a \
-             witness"
+            "a node that loses quorum kills its packages, to prevent split-brain: use three nodes, two and a \
+             witness, or `pkgctl cluster two-node on`"
         }
         "maintenance-mode" | "stop-all-resources" => {
             "imported packages are halted until `pkgctl run`; `pkgctl maintenance on --all` starts maintenance mode"

@@ -65,6 +65,7 @@ impl Core {
                     self.out.tell(FromKeeper::KeepRunning(report));
                 }
             }
+            ToKeeper::TwoNode { on, index } => self.two_node = self.two_node.max(Some((index, on))),
             ToKeeper::Alive => self.agent.last_alive = now.holder,
             ToKeeper::Retire { why } => self.retire(why, now),
             ToKeeper::Upgrade => self.out.push(Effect::Upgrade),

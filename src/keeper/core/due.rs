@@ -112,6 +112,7 @@ impl Core {
             self.report_lease(now);
         }
         self.own_session.set_ttl(wanted, renew_every, &self.knowledge, now.holder);
+        self.own_session.set_own_voter(self.two_node.is_some_and(|(_, on)| on).then_some(identity.node));
     }
 
     /// The cause to report if the lease expires now.

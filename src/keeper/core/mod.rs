@@ -74,6 +74,8 @@ pub struct Core {
     configuration: Option<Configuration>,
     knowledge: Knowledge,
     own_session: OwnSession,
+    /// The entry that last set two-node mode, and whether the mode is on.
+    two_node: Option<(LogIndex, bool)>,
     voter: Voter,
     collections: Collections,
     surveys: Surveys,
@@ -106,6 +108,7 @@ impl Core {
             configuration: None,
             knowledge: Knowledge::default(),
             own_session: OwnSession::default(),
+            two_node: None,
             voter: Voter::new(settings.nonce, now.voter, settings.rules),
             collections: Collections::default(),
             surveys: Surveys::new(settings.nonce),

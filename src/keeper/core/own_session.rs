@@ -118,6 +118,13 @@ impl OwnSession {
         held.holder.extension().report().filter(|report| Some(*report) != before)
     }
 
+    /// See [`Holder::set_own_voter`].
+    pub fn set_own_voter(&mut self, voter: Option<NodeId>) {
+        if let Stage::Held(held) = &mut self.stage {
+            held.holder.set_own_voter(voter);
+        }
+    }
+
     /// Sessions up to this one have ended.
     pub fn ended(&self) -> SessionId {
         self.ended

@@ -16,7 +16,7 @@ use super::voter::Voter;
 use super::{Core, Now, Settings};
 use crate::engine::lease::Knowledge;
 use crate::engine::lease::extension::Extension;
-use crate::engine::{HolderTime, Nonce, SessionId, Token};
+use crate::engine::{HolderTime, LogIndex, Nonce, SessionId, Token};
 use crate::keeper::storage::Task;
 use crate::keeper_protocol::{Ceiling, Configuration, Place};
 use crate::package::kind::IpOptions;
@@ -34,6 +34,8 @@ pub struct Snapshot {
     /// The extension of its lease; none if the keeper has received no order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     extension: Option<Extension>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    two_node: Option<(LogIndex, bool)>,
     /// Sessions up to this one have ended.
     ended: SessionId,
     voter: Voter,
@@ -105,6 +107,7 @@ impl Core {
             knowledge: self.knowledge.clone(),
             session: self.own_session.held_session(),
             extension: Some(self.own_session.extension()).filter(|extension| extension.order.is_some()),
+            two_node: self.two_node,
             ended: self.own_session.ended(),
             voter: self.voter.clone(),
             released: self.tokens.released().clone(),
@@ -122,6 +125,7 @@ impl Core {
             knowledge,
             session,
             extension,
+            two_node,
             ended,
             voter,
             released,
@@ -136,6 +140,7 @@ impl Core {
             tokens: Tokens::resume(released, largest),
             holdings: Holdings::resume(leased, unleased),
             runs: Runs::after(last_run),
+            two_node,
             knowledge,
             voter,
             ..Self::new(Settings { nonce, ..settings }, now)

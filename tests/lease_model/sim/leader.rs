@@ -107,6 +107,7 @@ impl World {
                 | Step::AddLearner { .. }
                 | Step::Promote(_)
                 | Step::Remove(_)
+                | Step::Demote(_)
                 | Step::FinishChange
                 | Step::AddKey { .. }
                 | Step::StepDown => {}

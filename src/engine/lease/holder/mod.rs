@@ -53,6 +53,8 @@ pub struct Holder {
     /// The end of the lease that the voters granted.
     deadline: Option<HolderTime>,
     extension: Extension,
+    /// This keeper's node, while two-node mode is on.
+    own_voter: Option<NodeId>,
     ending: Option<Ending>,
 }
 
@@ -85,6 +87,7 @@ impl Holder {
             majority_acked: now,
             deadline: None,
             extension: Extension::default(),
+            own_voter: None,
             ending: None,
         }
     }
@@ -117,6 +120,13 @@ impl Holder {
         if let Some(promised) = self.granted() {
             self.extension.advance(now, promised, self.length());
         }
+    }
+
+    /// Names this keeper's own voter, whose ack then suffices in a lease set of two (P1). This is safe at any time,
+    /// because an expiry needs both members of such a set.
+    #[doc(hidden)]
+    pub fn set_own_voter(&mut self, voter: Option<NodeId>) {
+        self.own_voter = voter;
     }
 
     /// [`Holder::deadline`] without the extension.
@@ -285,6 +295,9 @@ impl Holder {
             keep_latest(&mut self.promised, from, t0 + send.length);
         }
         let Some((_, members)) = &self.newest_set else { return };
+        let own = self.own_voter.filter(|voter| members.len() == 2 && members.contains(voter));
+        let own = own.map(|voter| BTreeSet::from([voter]));
+        let members = own.as_ref().unwrap_or(members);
         // Rule 8: T is the latest time up to which a majority of members(n*) has promised.
         self.deadline = self.deadline.max(reached_by_majority(&self.promised, members));
         if let Some(majority_acked) = reached_by_majority(&self.last_acked, members) {

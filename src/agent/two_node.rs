@@ -1,0 +1,169 @@
+//! The event loop's part of two-node mode: informs the keeper, delays a shutdown until the vote is given up, and decides
+//! when to fence the peer. Only availability depends on these decisions.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{pending, select};
+use openraft::AsyncRuntime;
+
+use super::event_loop::{AgentEvent, EventLoop, MAJORITY_WITHIN, has_leader_contact};
+use super::leading::KEEPER_SILENCE_MAX;
+use super::platform::Platform;
+use super::spawn;
+use super::takeover::Takeover;
+use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::two_node::SILENCE_MIN;
+use crate::engine::{LogIndex, NodeId, SessionId, VoterTime, fence};
+use crate::keeper_protocol::{PAIRS, ToKeeper};
+
+/// How long a keeper that is shutting down stays up so that the node can give up its vote.
+const DEMOTION_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct PeerWatch {
+    /// The settings that were sent over the current connection to the keeper.
+    pub(super) relayed: LogIndex,
+    /// When a shutdown began to wait for the demotion.
+    pub(super) demotion_awaited: Option<VoterTime>,
+    /// When this loop first missed the peer's keeper, and a leader. The times of their last messages would make a node
+    /// that resumes from a pause fence a healthy peer.
+    keeper_missed: Option<VoterTime>,
+    leader_missed: Option<VoterTime>,
+    /// Since when the peer has been due for fencing.
+    pub(super) overdue: Option<VoterTime>,
+    is_fencing: bool,
+    failures: u32,
+    retry_at: Option<VoterTime>,
+    /// The error of the last attempt.
+    pub(super) failure: Option<String>,
+}
+
+impl PeerWatch {
+    pub(super) fn attempt_ended(&mut self, failure: Option<String>, now: VoterTime) {
+        self.is_fencing = false;
+        if failure.is_some() {
+            self.retry_at = Some(now + fence::BACKOFF.nth(self.failures));
+            self.failures = self.failures.saturating_add(1);
+            self.failure = failure;
+        }
+    }
+}
+
+impl<P: Platform> EventLoop<P> {
+    /// Tells the keeper whether its own vote is enough for its lease (P1).
+    pub(super) fn relay_two_node(&mut self) {
+        let mode = self.consensus.read(|state| state.two_node);
+        if mode.changed > self.peer_watch.relayed && self.keeper.as_ref().is_some_and(|keeper| keeper.version >= PAIRS)
+        {
+            self.peer_watch.relayed = mode.changed;
+            self.send_to_keeper(ToKeeper::TwoNode { on: mode.on, index: mode.changed });
+        }
+    }
+
+    /// Whether the keeper's shutdown must wait until this node has given up its vote (P2).
+    pub(super) fn awaits_demotion(&mut self, now: VoterTime) -> bool {
+        let since = *self.peer_watch.demotion_awaited.get_or_insert(now);
+        let silent = self.reported_silent();
+        let is_possible = self.session().is_some() && self.consensus.read(|s| s.awaits_demotion(self.me, &silent));
+        is_possible && now.since(since) < DEMOTION_WITHIN
+    }
+
+    /// The unresponsive sessions. A node that has given up its vote receives no renewals, but has a lease only while the
+    /// peer's keeper responds.
+    pub(super) fn reported_silent(&self) -> BTreeSet<SessionId> {
+        let has_lease = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_live() && keeper.lease.left.0 > 0);
+        let is_demoted = self.consensus.read(|state| state.peer_of(self.me).is_some() && !state.grants_leases(self.me));
+        self.silent.keys().copied().filter(|_| !(is_demoted && has_lease)).collect()
+    }
+
+    /// Whether this node is a voter of a pair, whose peer can take nothing over without it.
+    pub(super) fn votes_in_pair(&self) -> bool {
+        self.consensus.read(|state| state.peer_of(self.me).is_some() && state.raft_voters.contains(&self.me))
+    }
+
+    /// Begins an automatic takeover if one is due.
+    pub(super) fn watch_peer(&mut self, now: VoterTime) {
+        let Some(peer) = self.overdue_peer(now) else {
+            let watch = &mut self.peer_watch;
+            (watch.overdue, watch.failures, watch.retry_at, watch.failure) = (None, 0, None, None);
+            return;
+        };
+        let overdue = *self.peer_watch.overdue.get_or_insert(now);
+        if self.peer_watch.is_fencing || self.peer_watch.retry_at.is_some_and(|at| now < at) {
+            return;
+        }
+        self.peer_watch.is_fencing = true;
+        // The task reads `overdue` from the view.
+        self.publish();
+        let has_dead_interface = self.keeper.as_ref().is_some_and(|keeper| !keeper.lease.dead_interfaces.is_empty());
+        let delay = self.consensus.read(|state| state.fence_delay_of(self.me, peer, has_dead_interface));
+        let (takeover, back) = (self.takeover.clone(), self.to_self.clone());
+        spawn::<P>(async move {
+            let failure = fence_after(&takeover, peer, delay, overdue).await;
+            let _ = back.send(AgentEvent::TakeoverEnded(failure)).await;
+        });
+    }
+
+    /// The peer, if its keeper or its agent has been unresponsive for too long and this node may fence it.
+    fn overdue_peer(&mut self, now: VoterTime) -> Option<NodeId> {
+        let Some(peer) = self.fenceable_peer(now) else {
+            (self.peer_watch.keeper_missed, self.peer_watch.leader_missed) = (None, None);
+            return None;
+        };
+        let session = self.consensus.read(|state| state.session_of(peer));
+        let is_silent = session.is_some_and(|session| self.silent.contains_key(&session));
+        let is_leaderless = !has_leader_contact(&self.consensus.status(), MAJORITY_WITHIN);
+        let keeper_limit = self.ttl().max(SILENCE_MIN);
+        let agent_limit = if session.is_some() { self.platform.agent_grace() } else { keeper_limit };
+        let lasts = |since: &mut Option<VoterTime>, holds: bool, limit: Duration| {
+            *since = holds.then(|| since.unwrap_or(now));
+            since.is_some_and(|since| now.since(since) >= limit)
+        };
+        let keeper_is_lost = lasts(&mut self.peer_watch.keeper_missed, is_silent, keeper_limit);
+        let agent_is_lost = lasts(&mut self.peer_watch.leader_missed, is_leaderless, agent_limit);
+        (keeper_is_lost || agent_is_lost).then_some(peer)
+    }
+
+    /// The peer, if this node needs its vote, and is healthy and current by the applied state.
+    fn fenceable_peer(&self, now: VoterTime) -> Option<NodeId> {
+        if self.leaving || !self.consensus.read(|state| state.fences_automatically(self.me)) {
+            return None;
+        }
+        let keeper = self.present_keeper().filter(|_| now.since(self.last_keeper_message) <= KEEPER_SILENCE_MAX)?;
+        self.consensus.fit().ok()?;
+        let voters = self.consensus.status().voters;
+        self.consensus.read(|state| {
+            let peer = state.check_current(self.me, keeper.lease.session, std::slice::from_ref(&voters)).ok()?;
+            (voters.contains(&peer) || state.has_any_vote(peer)).then_some(peer)
+        })
+    }
+}
+
+/// Waits for this node's turn and takes over, unless the peer has returned since `overdue`. Returns the error.
+async fn fence_after<P: Platform>(
+    takeover: &Takeover<P>,
+    peer: NodeId,
+    delay: Duration,
+    overdue: VoterTime,
+) -> Option<String> {
+    let fencer = &takeover.fencer;
+    if !delay.is_zero() {
+        // A peer that is off cannot fence this node, so it needs no head start.
+        let is_off = async {
+            let status = fencer.answer(FenceAsk::Run { node: peer, verb: FenceVerb::Status }).await;
+            if !matches!(status, FenceSaid::Ran { code: CODE_OFF, .. }) {
+                pending::<()>().await;
+            }
+        };
+        select(pin!(is_off), pin!(P::Rt::sleep(delay))).await;
+    }
+    let is_wanted = || takeover.view.get().peer_overdue == Some(overdue);
+    let (action, by) =
+        fencer.consensus.read(|state| (state.fence_action(peer), format!("agent@{}", state.name_of(fencer.me))));
+    let action = action.filter(|_| is_wanted())?;
+    let failure = takeover.attempt(Some(action), by, is_wanted).await.err()?;
+    tracing::warn!("automatic takeover failed: {failure}");
+    Some(failure.to_string())
+}
