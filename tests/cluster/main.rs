@@ -87,6 +87,7 @@ mod templates;
 mod tickles;
 mod tolerance;
 mod tuning;
+mod two_nodes;
 mod unresponsive_owners;
 mod updates;
 mod upgrades;

@@ -44,13 +44,13 @@ fn behind_a_proxy(place: &LabNode) -> Vec<String> {
     env.map(str::to_owned).into_iter().chain(agent(place)).collect()
 }
 
-fn logging_quorum(place: &LabNode) -> Vec<String> {
+pub fn logging_quorum(place: &LabNode) -> Vec<String> {
     let command = format!("[\"/bin/sh\", \"-c\", \"cat >> {}\"]", log_file(place).display());
     configure(place, &format!("[[notify]]\ncommand = {command}\nevents = [\"quorum_lost\"]\n"));
     agent(place)
 }
 
-fn quorum_events(bench: &Bench, node: &str) -> Vec<String> {
+pub fn quorum_events(bench: &Bench, node: &str) -> Vec<String> {
     let text = fs::read_to_string(log_file(bench.lab.place(node))).unwrap_or_default();
     let notices = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     notices

@@ -11,6 +11,7 @@ mod settings;
 mod since_17;
 mod starts;
 mod tools;
+mod two_nodes;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -8,6 +8,7 @@ mod shutdown;
 mod start_queue;
 mod storages;
 mod tokens;
+mod two_node;
 mod upgrades;
 mod watchdog;
 

@@ -16,6 +16,7 @@ mod replication;
 mod rollout;
 mod standalone;
 mod total;
+mod two_node;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -184,6 +184,7 @@ fn keys() -> impl Strategy<Value = Command> {
     let id = || prop_oneof![8 => 1..4u32, 1 => any::<u32>()];
     prop_oneof![
         Just(Command::RotateKey),
+        any::<bool>().prop_map(|on| Command::SetTwoNode { on, fence_delay: None }),
         ("[ab]", number(), prop::option::of("[xy]"))
             .prop_map(|(target, up_to, lost)| { Command::SayTold { target, up_to: LogIndex(up_to), lost } }),
         id().prop_map(|id| Command::AddKey { id, key: DatagramKey([2; 32]) }),

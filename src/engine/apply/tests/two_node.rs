@@ -1,0 +1,98 @@
+//! Two-node mode: its preconditions and end, departures, and the takeover.
+
+use super::*;
+use crate::engine::apply::{PeerOff, take_over};
+use crate::engine::two_node::NotCurrent;
+
+const ON: Command = Command::SetTwoNode { on: true, fence_delay: None };
+
+impl Log {
+    fn change_lease_voters(&mut self, to: &[usize]) {
+        let members = to.iter().map(|at| self.nodes[*at]).collect();
+        let Reply::Set(set) = self.say(Command::AddLeaseSet { members, after: Some(self.set) }) else { panic!() };
+        let old = std::mem::replace(&mut self.set, set);
+        assert_eq!(self.say(Command::RetireLeaseSet { set: old }), Reply::Done);
+    }
+
+    fn remove_last_node(&mut self) {
+        let last = self.state.nodes.len() - 1;
+        self.say(Command::RemoveNode { node: node_name(last) });
+        self.change_lease_voters(&[0, 1][..last]);
+        let index = self.next();
+        apply_membership(&mut self.state, index, self.nodes[..last].iter().copied().collect());
+        assert_eq!(self.say(Command::ForgetNode { node: self.nodes[last] }), Reply::Done);
+    }
+
+    fn pair() -> Self {
+        let mut log = Self::three();
+        log.say(Command::RaiseLevel { to: Level::FOURTH });
+        assert!(matches!(log.refused(ON), Rejected::TwoNode { .. }));
+        log.remove_last_node();
+        assert_eq!((log.say(ON), log.say(ON)), (Reply::Done, Reply::Already));
+        log
+    }
+}
+
+#[test]
+fn the_mode_ends_with_the_removal_of_the_peer() {
+    let mut log = Log::pair();
+    log.remove_last_node();
+    assert!(!log.state.two_node.on);
+}
+
+#[test]
+fn only_one_node_departs_and_only_after_its_packages() {
+    let mut log = Log::pair();
+    let departing = |log: &Log| [0, 1].map(|at| log.state.is_departing(log.nodes[at]));
+    log.run();
+    let token = log.assign(0);
+    log.say(Command::SayEnding { session: log.sessions[0], ends: true, stops: true });
+    assert_eq!(departing(&log), [false, false]);
+    log.report(token, Phase::Held);
+    assert_eq!(departing(&log), [true, false], "a failed stop does not prevent the shutdown");
+    log.release(0, token, ReleaseOutcome::Stopped);
+    assert_eq!(departing(&log), [true, false]);
+    log.say(Command::SayEnding { session: log.sessions[1], ends: true, stops: true });
+    assert_eq!(departing(&log), [false, false]);
+    log.change_lease_voters(&[1]);
+    assert_eq!(departing(&log), [true, false], "a departure that has begun is completed");
+}
+
+#[test]
+fn a_current_node_has_registered_and_is_in_every_set() {
+    let mut log = Log::pair();
+    let (me, peer, session) = (log.nodes[0], log.nodes[1], Some(log.sessions[0]));
+    let joint = [BTreeSet::from([me, peer]), BTreeSet::from([peer])];
+    assert_eq!(log.state.check_current(me, session, &joint[..1]), Ok(peer));
+    assert_eq!(log.state.check_current(me, None, &joint[..1]), Err(NotCurrent::Unregistered));
+    assert_eq!(log.state.check_current(me, session, &joint), Err(NotCurrent::NoVote));
+    log.say(Command::AddLeaseSet { members: [peer].into(), after: Some(log.set) });
+    assert_eq!(log.state.check_current(me, session, &joint[..1]), Err(NotCurrent::NoVote));
+}
+
+#[test]
+fn after_a_takeover_one_agreement_expires_the_peer() {
+    let mut log = Log::pair();
+    log.run();
+    let token = log.assign(0);
+    let expiry = log.expire(0, &[1], vec![log.takeover(token, 1)]);
+    assert!(matches!(log.refused(expiry.clone()), Rejected::NoMajority { .. }));
+    let (me, peer) = (log.nodes[1], log.nodes[0]);
+    take_over(&mut log.state, PeerOff { me, peer, action: None, wall: WallMillis(0), by: "root".to_owned() });
+    assert_eq!(log.say(expiry), Reply::Done);
+    assert!(log.owner().is_some_and(|(node, next)| node == me && next > token));
+}
+
+#[test]
+fn the_owner_fences_first_unless_its_interface_is_down() {
+    let mut log = Log::pair();
+    log.state.two_node.fence_delay = Some(Millis::from_secs(10));
+    let delay = |log: &Log, at: usize, dead| log.state.fence_delay_of(log.nodes[at], log.nodes[1 - at], dead).as_secs();
+    assert_eq!([delay(&log, 0, false), delay(&log, 1, false)], [0, 10]);
+    log.run();
+    log.assign(1);
+    assert_eq!(
+        [delay(&log, 1, false), delay(&log, 0, false), delay(&log, 1, true), delay(&log, 0, true)],
+        [0, 10, 20, 30]
+    );
+}

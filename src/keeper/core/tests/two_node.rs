@@ -1,0 +1,35 @@
+//! Two-node mode: the keeper's own ack suffices in a lease set of two (P1).
+
+use super::*;
+
+/// Whether the program outlives three lease durations in which no other voter responds.
+fn survives(b: &mut Bench) -> bool {
+    b.run(3 * LEASE_MS);
+    !b.done().contains(&"kill db".to_owned())
+}
+
+fn with_lease_set(members: &[u64]) -> Bench {
+    let (mut b, session) = Bench::leased();
+    b.running(&place("p", "db", 3, session), 7);
+    b.learn(Fact::SetAdded { set: SetId(b.index + 1), members: members.iter().copied().map(NodeId).collect() });
+    b.frame(ToKeeper::TwoNode { on: true, index: LogIndex(10) });
+    b
+}
+
+#[test]
+fn only_a_member_of_a_set_of_two_renews_alone() {
+    for (members, expected) in [(&[1, 2][..], true), (&[1, 2, 3], false), (&[2, 3], false), (&[2], false)] {
+        assert_eq!(survives(&mut with_lease_set(members)), expected, "{members:?}");
+    }
+}
+
+#[test]
+fn the_newest_setting_outlasts_an_upgrade_and_a_replay() {
+    let mut b = with_lease_set(&[1, 2]);
+    assert!(b.upgrade(50));
+    b.attach();
+    b.frame(ToKeeper::TwoNode { on: false, index: LogIndex(9) });
+    assert!(survives(&mut b));
+    b.frame(ToKeeper::TwoNode { on: false, index: LogIndex(11) });
+    assert!(!survives(&mut b));
+}

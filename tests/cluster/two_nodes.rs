@@ -1,0 +1,190 @@
+//! Two-node mode: the loss of the standby, reboots, and takeovers with and without fence devices.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use nix::sys::signal::Signal;
+use pkgctl::lab::{CLIENT, Direction, Moment, floating_address};
+
+use super::bench::{Bench, PATIENCE};
+use super::outages::{logging_quorum, quorum_events};
+use super::updates::expect;
+
+/// A fence agent that asks the test to switch the power, through the files `NODE.wanted` and `NODE.power`.
+const FENCE_AGENT: &str = r#"#!/bin/sh
+eval "$(grep -E '^(action|nodename)=')"
+cd "${0%/*}"
+[ ! -e broken ] || { echo 'the controller does not respond' >&2; exit 1; }
+case $action in
+  status) [ "$(cat $nodename.power)" = on ] || exit 2 ;;
+  off | reboot) echo $action >$nodename.wanted; while [ -e $nodename.wanted ]; do sleep 0.1; done ;;
+esac
+"#;
+
+pub fn run(bench: &Bench, node: &str, line: &str) -> (i32, String) {
+    bench.try_ctl(node, &line.split(' ').collect::<Vec<_>>())
+}
+
+#[track_caller]
+pub fn until_status(bench: &Bench, node: &str, text: &str) {
+    bench.until(text, || run(bench, node, "status").1.contains(text));
+}
+
+/// Waits until n1 and n2 have both seen that each has all of its votes.
+pub fn until_both_vote(bench: &Bench) {
+    for node in ["n1", "n2"] {
+        bench.until("both nodes vote", || {
+            let (_, said) = run(bench, node, "status --json");
+            let status: serde_json::Value = said.lines().find_map(|l| serde_json::from_str(l).ok()).unwrap_or_default();
+            let cluster = &status["cluster"];
+            let votes =
+                |at: usize| cluster["nodes"][at]["lease_voter"] == true && cluster["nodes"][at]["silent"] == false;
+            let is_settled = cluster["lease_sets_changing"] == false && cluster["level"].as_u64() >= Some(4);
+            votes(0)
+                && votes(1)
+                && is_settled
+                && status["stale"] == false
+                && status["local"]["lease"]["session"].is_u64()
+        });
+    }
+}
+
+/// n1 and n2 in two-node mode, with the package on n1. Further nodes have not joined.
+fn pair(nodes: &[&str]) -> Option<Bench> {
+    let bench = Bench::founded_with(nodes, "vm", logging_quorum)?;
+    bench.join("n2");
+    bench.run_package(&["n1", "n2"]);
+    until_both_vote(&bench);
+    expect(run(&bench, "n1", "status"), 0, "pkgctl cluster two-node on");
+    expect(run(&bench, "n2", "cluster two-node on"), 0, "causes split-brain");
+    Some(bench)
+}
+
+#[lab]
+fn the_loss_of_the_standby_stops_nothing_and_a_witness_ends_the_mode() {
+    let Some(bench) = pair(&["n1", "n2", "n3"]) else { return };
+    let before = (bench.token(), bench.program_pid());
+    expect(run(&bench, "n1", "plan --lose n1"), 0, "after `pkgctl fence confirm n1`");
+    bench.lab.power_off("n2").unwrap();
+    bench.until("a notification is sent", || quorum_events(&bench, "n1") == ["quorum_lost"]);
+    expect(run(&bench, "n1", "status"), 0, "voters down: n2. Packages on this node keep running");
+    bench.answered_by(&bench.watch(), Moment::now(), "n1");
+
+    expect(run(&bench, "n1", "fence confirm n2"), 0, "continues alone");
+    expect(run(&bench, "n1", "status"), 0, "n2 is absent");
+    expect(run(&bench, "n1", "cluster two-node off"), 4, "a node is absent");
+    bench.lab.power_on("n2").unwrap();
+    until_both_vote(&bench);
+
+    bench.ctl("n3", &["cluster", "join", &bench.join_token(), "--witness"]);
+    bench.until("the mode ends", || run(&bench, "n1", "cluster two-node status").1.contains("mode is off"));
+    bench.until("the same process serves", || (bench.token(), bench.program_pid()) == before);
+}
+
+#[lab]
+fn a_node_that_shuts_down_gives_up_its_vote_and_regains_it() {
+    let Some(bench) = pair(&["n1", "n2"]) else { return };
+    let watch = bench.watch();
+    expect(run(&bench, "n1", "node leave"), 0, "you can shut down n1");
+    let at = bench.lab.power_off("n1").unwrap();
+    bench.answered_by(&watch, at, "n2");
+    bench.ctl("n2", &["kv", "set", "written", "alone"]);
+
+    // The node without a vote lacks that write.
+    bench.lab.power_off("n2").unwrap();
+    bench.lab.power_on("n1").unwrap();
+    bench.agent_up("n1");
+    expect(run(&bench, "n1", "fence confirm n2"), 4, "may have newer data");
+    bench.ctl("n1", &["raft", "force-standalone", "--dry-run"]);
+    bench.lab.power_on("n2").unwrap();
+    until_both_vote(&bench);
+    expect(run(&bench, "n1", "kv get written"), 0, "alone");
+
+    // So does a keeper that is stopped. Its agent starts the next one.
+    bench.signal_role("n2", "keeper", Signal::SIGTERM);
+    bench.until("n2 is demoted", || bench.lab.console("n1").contains("n2 is shutting down"));
+    until_both_vote(&bench);
+    bench.answered_by(&watch, Moment::now(), "n1");
+    bench.no_double_activity(watch);
+}
+
+#[lab]
+fn a_confirmation_takes_over_only_from_a_silent_peer_and_only_on_a_current_node() {
+    let Some(bench) = pair(&["n1", "n2"]) else { return };
+    let token = bench.token();
+    bench.ctl("n1", &["kv", "set", "written", "before"]);
+    expect(run(&bench, "n2", "fence confirm n1"), 4, "n1 is not powered off");
+    bench.lab.power_off("n1").unwrap();
+
+    // Another machine stands in for an owner that only its service network still reaches, and that ignores pings.
+    let client = |line: &str| assert!(bench.lab.run_in(CLIENT, &["/bin/sh", "-ec", line], PATIENCE).unwrap().success());
+    let address = floating_address(0);
+    client(&format!("echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all; ip address add {address}/32 dev eth0"));
+    expect(run(&bench, "n2", "fence confirm n1"), 4, &format!("floating address {address} responds"));
+    client(&format!("ip address del {address}/32 dev eth0"));
+
+    until_status(&bench, "n2", "n1 is unresponsive");
+    expect(run(&bench, "n2", "fence confirm n1"), 0, "package 'testpkg1' runs on n2");
+    assert!(bench.token() > token);
+    expect(run(&bench, "n2", "kv get written"), 0, "before");
+
+    // The old owner boots while its peer is unreachable.
+    bench.lab.cut("n2", Direction::Both).unwrap();
+    bench.lab.power_on("n1").unwrap();
+    until_status(&bench, "n1", "This node cannot run packages or take over");
+    expect(run(&bench, "n1", "fence confirm n2"), 4, "may have newer data");
+    let healed = bench.lab.heal("n2").unwrap();
+    until_both_vote(&bench);
+    bench.answered_by(&bench.watch(), healed, "n2");
+
+    // Without the mode, an isolated owner stops again.
+    expect(run(&bench, "n1", "cluster two-node off"), 0, "mode is off");
+    bench.lab.power_off("n1").unwrap();
+    until_status(&bench, "n2", "holds no lease");
+}
+
+#[lab]
+fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
+    let Some(bench) = pair(&["n1", "n2"]) else { return };
+    let file = |name: &str| bench.lab.scratch().join(name);
+    let set_power = |node: &str, power: &str| fs::write(file(&format!("{node}.power")), power).unwrap();
+    let serve = |node: &str, action: &str, switch: &dyn Fn()| {
+        let request = file(&format!("{node}.wanted"));
+        bench.until("the device is called", || fs::read_to_string(&request).is_ok_and(|it| it.trim() == action));
+        switch();
+        set_power(node, if action == "off" { "off" } else { "on" });
+        fs::remove_file(request).unwrap();
+    };
+    let enable = || run(&bench, "n1", "cluster two-node on --auto-fence --fence-delay 5m");
+    expect(enable(), 4, "has no fence device");
+    fs::write(file("fence"), FENCE_AGENT).unwrap();
+    fs::set_permissions(file("fence"), fs::Permissions::from_mode(0o755)).unwrap();
+    for (node, action) in [("n1", "off"), ("n2", "reboot")] {
+        let agent = file("fence").display().to_string();
+        bench.ctl("n1", &["fence", "set", node, "--unchecked", "--agent", &agent, "--action", action]);
+    }
+    expect(enable(), 4, "the device reports that the node is off");
+    ["n1", "n2"].iter().for_each(|node| set_power(node, "on"));
+    expect(enable(), 0, "with automatic fencing");
+    until_status(&bench, "n1", "survives 1 failure");
+
+    // The standby's keeper hangs. The device first fails, and then reports success without cutting the power.
+    let (watch, token) = (bench.watch(), bench.token());
+    fs::write(file("broken"), "").unwrap();
+    bench.freeze_role("n2", "keeper");
+    until_status(&bench, "n1", "the controller does not respond");
+    fs::remove_file(file("broken")).unwrap();
+    serve("n2", "off", &|| ());
+    until_status(&bench, "n1", "check that it controls the right machine");
+    serve("n2", "off", &|| assert!(bench.lab.power_off("n2").is_ok()));
+    serve("n2", "reboot", &|| assert!(bench.lab.power_on("n2").is_ok()));
+    until_both_vote(&bench);
+    assert!(bench.token() == token && !file("n1.wanted").exists());
+
+    // The standby does not wait for its turn if the owner is already off.
+    let at = bench.lab.power_off("n1").unwrap();
+    set_power("n1", "off");
+    serve("n1", "off", &|| ());
+    bench.answered_by(&watch, at, "n2");
+    bench.no_double_activity(watch);
+}
