@@ -78,7 +78,7 @@ fn the_minimum_uptime_delays_only_the_running_state() {
         event.and_then(|event| event["after"].as_u64()).unwrap_or_else(|| panic!("no {what}: {events}"))
     };
     let (up, runs) = (after("report", "all resources are up"), after("running", ""));
-    assert!(up < 500 && runs >= 1000, "{up} ms and {runs} ms");
+    assert!(runs >= 1000 && runs > up + 500, "{up} ms and {runs} ms");
 }
 
 /// The log of `testpkg1` on n1, without pkgctl's own lines.

@@ -9,10 +9,13 @@ fn leading_owner() -> Option<(Bench, String)> {
     let bench = Bench::new(&["n1", "n2", "n3"])?;
     let owner = bench.owner();
     // The founder is the package's first choice, and is the leader unless there has been an election.
-    if bench.leader() != owner {
-        bench.ctl(&owner, &["raft", "step-down", "--to", &owner]);
-    }
-    assert_eq!(bench.leader(), owner);
+    bench.until("the owner leads", || {
+        let leads = bench.leader() == owner;
+        if !leads {
+            bench.try_ctl(&owner, &["raft", "step-down", "--to", &owner]);
+        }
+        leads
+    });
     Some((bench, owner))
 }
 

@@ -76,7 +76,7 @@ fn next_program(bench: &Bench) -> PathBuf {
 
 #[lab]
 fn upgrading_a_busy_owners_agent_and_keeper_interrupts_nothing() {
-    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", agent_from_disk) else { return };
+    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "vm", agent_from_disk) else { return };
     let bench = bench.join_all_and_run();
     let next = next_version();
     let program = next_program(&bench);
