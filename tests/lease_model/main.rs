@@ -1,7 +1,8 @@
-//! The lease protocol: an exhaustive model check, and seeded runs of the simulator in `sim`.
+//! Exhaustive model checks of leases, replication and takeovers, and seeded runs of the lease simulator in `sim`.
 
 mod exhaustive;
 mod keep_running;
 mod replication;
 mod seeded;
 mod sim;
+mod takeover;

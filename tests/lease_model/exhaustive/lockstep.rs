@@ -21,6 +21,7 @@ use stateright::Model;
 
 use super::model::Step;
 use super::state::{Bounds, World};
+use super::two_node::{CHANGES, Weakening};
 
 /// One model tick in milliseconds. It exceeds the margin that rule 1 subtracts from a lease.
 const TICK: u64 = 1000;
@@ -275,6 +276,7 @@ impl Real {
                 same(self.propose(Command::RetireLeaseSet { set: old }), Reply::Done, "RetireLeaseSet")?;
             }
             Step::Expire => same(self.propose(self.expire()), Reply::Done, "ExpireSession")?,
+            Step::TwoNode(on) => self.holder.set_own_voter(self.bounds.own_voter.filter(|_| on).map(id)),
             other => unreachable!("{other:?} is not among the bounds"),
         }
         Ok(())
@@ -370,6 +372,31 @@ fn production_state_machines_match_the_model() {
         ["Ack", "AddSet", "Agree", "Confirm", "Expire", "Learn", "Renew", "Restart", "Retire", "Tick", "Up", "VoterUp"];
     for kind in kinds {
         assert!(taken.get(kind).is_some_and(|count| *count > 20), "{kind} was hardly ever taken: {taken:?}");
+    }
+}
+
+fn two_node_walks(weakening: Option<Weakening>, taken: &mut BTreeMap<String, usize>) -> Comparison {
+    for sets in CHANGES {
+        let bounds = Bounds { keeps_voter_order: true, replays: false, weakening, ..Bounds::two_node(sets) };
+        (0..40).try_for_each(|seed| walk(&bounds, Rules::ALL, seed, taken))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn production_state_machines_match_the_model_in_two_node_mode() {
+    let mut taken = BTreeMap::new();
+    two_node_walks(None, &mut taken).unwrap_or_else(|why| panic!("{why}"));
+    for kind in ["Ack", "Expire", "Retire", "TwoNode"] {
+        assert!(taken.get(kind).is_some_and(|count| *count > 20), "{kind} was hardly ever taken: {taken:?}");
+    }
+}
+
+#[test]
+fn weakened_two_node_model_diverges_from_the_state_machines() {
+    use Weakening::{AnySetSize, BothAcks, EitherAck, NonMember, OneAgrees, OneConfirms};
+    for weakening in [AnySetSize, BothAcks, EitherAck, NonMember, OneAgrees, OneConfirms] {
+        assert!(two_node_walks(Some(weakening), &mut BTreeMap::new()).is_err(), "the walks miss {weakening:?}");
     }
 }
 

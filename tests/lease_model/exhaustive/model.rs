@@ -8,6 +8,7 @@ use pkgctl::engine::lease::Rule;
 use stateright::{Model, Property};
 
 use super::state::{Bounds, DriverRule, FACTS, Fact, Voter, World};
+use super::two_node::{self, Weakening};
 
 /// A transition. A `usize` argument is a voter's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,6 +58,10 @@ pub enum Step {
     SayShorter,
     /// The shorter ttl is committed.
     Shorter,
+    /// The holder's keeper learns that two-node mode is on (true) or off (false).
+    TwoNode(bool),
+    /// Voter 0 powers off voter 1 and takes over.
+    TakeOver,
 }
 
 impl Bounds {
@@ -146,7 +151,7 @@ impl Bounds {
             now.newest_acked_set = Some(set);
         }
         let newest_acked_set = now.newest_acked_set?;
-        let reached = |age: u8| self.is_majority(now.voters_where(self, |v| v.ack_age <= age), newest_acked_set);
+        let reached = |age: u8| self.grants(&now, now.voters_where(self, |v| v.ack_age <= age), newest_acked_set);
         if let Some(age) = (0..self.lease).find(|age| reached(*age)) {
             now.lease = now.lease.max(self.lease - age);
         }
@@ -157,7 +162,7 @@ impl Bounds {
     pub fn agreed(&self, world: &World) -> bool {
         let agreed = world.voters_where(self, |v| v.agreed);
         let first = if self.enabled.holds(Rule::EverySet) { world.retired } else { world.newest() };
-        (first..=world.newest()).all(|set| self.is_majority(agreed, set))
+        (first..=world.newest()).all(|set| self.is_quorum(agreed, set, Weakening::OneAgrees))
     }
 
     fn voter_steps(&self, world: &World, voter: usize, steps: &mut Vec<Step>) {
@@ -274,7 +279,7 @@ impl Bounds {
         world.owns = false;
     }
 
-    fn apply_voter_step(&self, last: &World, step: Step, voter: usize) -> World {
+    pub fn apply_voter_step(&self, last: &World, step: Step, voter: usize) -> World {
         let mut now = *last;
         let newest = now.newest();
         let v = &mut now.voters[voter];
@@ -306,7 +311,7 @@ impl Bounds {
             Step::Confirm(_) => {
                 v.confirmed = true;
                 let confirmed = now.voters_where(self, |v| v.confirmed);
-                if self.is_majority(confirmed, now.retired) && now.wait.is_none() {
+                if self.is_quorum(confirmed, now.retired, Weakening::OneConfirms) && now.wait.is_none() {
                     now.wait = Some(self.ttl);
                 }
             }
@@ -331,6 +336,7 @@ impl Model for Bounds {
         self.log_steps(world, steps);
         self.time_steps(world, steps);
         self.owner_steps(world, steps);
+        self.two_node_steps(world, steps);
     }
 
     fn next_state(&self, last: &World, step: Step) -> Option<World> {
@@ -364,11 +370,11 @@ impl Model for Bounds {
                 now
             }
             Step::Retire => {
-                now.retired += 1;
-                now.wait = None;
-                now.voters.iter_mut().for_each(|voter| voter.confirmed = false);
+                now.retire_before(now.retired + 1);
                 now
             }
+            Step::TwoNode(on) => World { two_node: on, ..now },
+            Step::TakeOver => self.take_over(last)?,
             Step::Count => World { counted: true, ..now },
             Step::Expire | Step::Supersede => {
                 now.write(Fact::End)?;
@@ -387,7 +393,7 @@ impl Model for Bounds {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONE_ACTOR, |_, world: &World| {
                 u32::from(world.acts()) + world.new_owners.count_ones() <= 1
             }),
@@ -402,7 +408,9 @@ impl Model for Bounds {
             Property::sometimes("the session expires in the last set", |bounds: &Bounds, world: &World| {
                 world.ended() && world.retired == last_of(bounds)
             }),
-        ]
+        ];
+        properties.extend(two_node::properties(self));
+        properties
     }
 }
 

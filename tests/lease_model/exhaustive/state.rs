@@ -2,6 +2,8 @@
 
 use pkgctl::engine::lease::{Rule, Rules, majority};
 
+use super::two_node::Weakening;
+
 /// The maximum number of voters.
 pub const VOTERS: usize = 4;
 /// The maximum number of facts in the log.
@@ -81,6 +83,11 @@ pub struct Bounds {
     /// Disables the symmetry reduction, so that voters keep their indexes.
     pub keeps_voter_order: bool,
     pub enabled: EnabledRules,
+    /// The voter on the holder's node. If set, two-node mode can be switched at any time.
+    pub own_voter: Option<usize>,
+    /// Voter 0 can take over from voter 1 whenever the next lease set is {0}.
+    pub takeovers: bool,
+    pub weakening: Option<Weakening>,
 }
 
 impl Bounds {
@@ -100,6 +107,9 @@ impl Bounds {
             retimes: false,
             keeps_voter_order: false,
             enabled: EnabledRules::default(),
+            own_voter: None,
+            takeovers: false,
+            weakening: None,
         }
     }
 
@@ -221,6 +231,9 @@ pub struct World {
     pub reported_shorter: bool,
     pub restarts: u8,
     pub extra_voter_ups: u8,
+    /// Two-node mode is on, as far as the holder's keeper knows.
+    pub two_node: bool,
+    pub taken_over: bool,
 }
 
 impl World {
@@ -247,6 +260,8 @@ impl World {
             reported_shorter: false,
             restarts: 0,
             extra_voter_ups: 0,
+            two_node: false,
+            taken_over: false,
         }
     }
 
@@ -291,6 +306,13 @@ impl World {
         Some(())
     }
 
+    /// Retires the lease sets that precede `set`.
+    pub fn retire_before(&mut self, set: u8) {
+        self.retired = set;
+        self.wait = None;
+        self.voters.iter_mut().for_each(|voter| voter.confirmed = false);
+    }
+
     /// A bit mask of the voters that satisfy a predicate.
     pub fn voters_where(&self, bounds: &Bounds, holds: impl Fn(&Voter) -> bool) -> u8 {
         (0..bounds.voters()).filter(|v| holds(&self.voters[*v])).fold(0, |bits, v| bits | 1 << v)
@@ -301,7 +323,8 @@ impl World {
         if bounds.keeps_voter_order {
             return self;
         }
-        let class = |v: usize| bounds.sets.iter().fold(0u8, |class, set| class << 1 | (set >> v & 1));
+        let is_own = |v: usize| u8::from(bounds.own_voter == Some(v));
+        let class = |v: usize| bounds.sets.iter().fold(is_own(v), |class, set| class << 1 | (set >> v & 1));
         for first in 0..bounds.voters() {
             for second in first + 1..bounds.voters() {
                 if class(first) == class(second) && self.voters[second] < self.voters[first] {
