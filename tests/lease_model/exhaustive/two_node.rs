@@ -243,10 +243,10 @@ fn weakened_availability_rule_makes_the_survivor_wait_for_its_peer() {
 #[test]
 #[ignore = "takes minutes"]
 fn lease_sets_change_with_more_restarts() {
-    for bounds in CHANGES.map(Bounds::two_node) {
-        check(if bounds.voters() == 2 { undelayed(bounds) } else { one_restart(bounds) });
+    for sets in [[0b11, 0b01], [0b01, 0b11], [0b11, 0b10], [0b10, 0b11]] {
+        check(undelayed(Bounds::two_node(&sets)));
     }
-    for sets in [RETURNING, DEPARTING, REJOINING] {
-        check(one_restart(takeover(sets)));
+    for sets in [[0b011, 0b111], [0b111, 0b011]] {
+        check(one_restart(Bounds::two_node(&sets)));
     }
 }

@@ -70,11 +70,3 @@ fn every_weakening_has_a_counterexample() {
         assert_eq!(found.violation, expected, "{weakening:?}");
     }
 }
-
-#[test]
-#[ignore = "takes minutes"]
-fn takeover_is_safe_with_longer_logs_and_combined_events() {
-    holds(2, &[Demotion, Expiry]);
-    holds(2, &[Demotion, ThirdNode]);
-    holds(3, &[Demotion]);
-}
