@@ -1,13 +1,16 @@
 //! Runs the production agent and consensus on a simulated machine's clock, disk and network.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::channel::oneshot;
+use futures::future::{Either, select};
 use openraft::AsyncRuntime;
 use pkgctl::agent::platform::Platform;
 use pkgctl::agent::{Agent, Parts};
+use pkgctl::engine::fence::call::FenceSaid;
 use pkgctl::engine::replication::Observation;
 use pkgctl::engine::state::DatagramKey;
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
@@ -18,6 +21,7 @@ use pkgctl::resource::{Credentials, Trouble};
 
 use crate::link;
 use crate::machine::Machine;
+use crate::pair::device;
 use crate::process::Process;
 use crate::replicated::controller;
 use crate::rt::HostRt;
@@ -82,6 +86,15 @@ impl Platform for SimPlatform {
         controller::exchange(&self.machine, pid, request).await
     }
 
+    async fn run_fence_agent(&self, _agent: String, input: String, within: Duration, _whole: bool) -> FenceSaid {
+        device::run_agent(&self.world, &input, within).await
+    }
+
+    async fn host_answers(&self, address: SocketAddr) -> bool {
+        let Some(host) = self.world.machines().iter().find(|machine| machine.address == address) else { return false };
+        device::probe(&self.world, &self.machine, host).await
+    }
+
     fn turned(&self, _status: &str) {}
 
     fn log_line(&self, package: &PackageName, line: &str) {
@@ -96,6 +109,8 @@ pub enum ExitReason {
     Refused(String),
     /// Opening the store failed with an I/O error. The start is retried.
     NoDisk(String),
+    /// A takeover has stopped Raft, so the agent must restart.
+    Takeover,
     /// The agent stopped itself after a fatal error.
     Retired {
         why: String,
@@ -202,9 +217,12 @@ async fn run_agent(
     });
     world.log(format_args!("n{} agent serves as node {}", machine.index + 1, identity.node));
     life.lock().agent = Some(agent.clone());
-    let failure = agent.retired().await;
+    let reason = match select(pin!(agent.retired()), pin!(agent.restart_required())).await {
+        Either::Left((failure, _)) => ExitReason::Retired { why: failure.why, disk: failure.disk },
+        Either::Right(_) => ExitReason::Takeover,
+    };
     consensus.shutdown().await;
-    ExitReason::Retired { why: failure.why, disk: failure.disk }
+    reason
 }
 
 /// The simulated transport between agents.

@@ -1,5 +1,6 @@
 //! Simulated operators, who read and update definitions and run, stop and move packages through any available agent.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use pkgctl::engine::command::{Command, Reply, StopScope};
 use pkgctl::package::PackageName;
 
 use crate::check::linear::{Answer, History};
-use crate::members::{REQUEST, any_agent, read_stale, submit};
+use crate::members::{REQUEST, any_agent, read_linearizable, read_stale, submit};
 use crate::plant::Plant;
 use crate::setup::{REGISTERS, register};
 use crate::world::{World, now, sleep};
@@ -159,4 +160,26 @@ pub async fn run_all(world: &Arc<World>, packages: usize) {
             sleep(Duration::from_millis(200)).await;
         }
     }
+}
+
+/// Checks that the history of the definitions is linearizable and that no acknowledged update was lost.
+pub async fn check_definitions(world: &World, history: &History) -> Result<(), String> {
+    let last = loop {
+        let found = read_linearizable(world, |state| {
+            let held = |number: usize| {
+                let entry = state.packages.get(&register(number, 0).name)?;
+                Some((number, (entry.revision.0, entry.definition.description.parse().ok()?)))
+            };
+            (0..REGISTERS).filter_map(held).collect::<BTreeMap<_, _>>()
+        })
+        .await;
+        match found {
+            Some(last) => break last,
+            None => sleep(Duration::from_millis(100)).await,
+        }
+    };
+    if last.len() != REGISTERS {
+        return Err("I3 does not hold: a definition is gone".to_owned());
+    }
+    history.check(&last, now()).map_err(|what| format!("I3 or linearizability does not hold: {what}"))
 }

@@ -12,6 +12,7 @@
 //! - [`routine`]: planned operations without faults.
 //! - [`replicated`]: a replicated database under faults.
 //! - [`tolerance`]: node failures during membership changes.
+//! - [`pair`]: two-node mode under faults.
 //! - [`plant`]: deliberate bugs that the checks must detect.
 //! - [`run`]: the run of one seed.
 
@@ -30,6 +31,7 @@ pub mod link;
 pub mod machine;
 pub mod members;
 pub mod net;
+pub mod pair;
 pub mod plant;
 pub mod process;
 pub mod replicated;

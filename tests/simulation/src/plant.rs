@@ -48,6 +48,8 @@ pub enum Plant {
     Untied,
     /// Failure tolerance ignores the lease sets. Only `--tolerance` finds it.
     RaftOnlyTolerance,
+    /// An operator confirms that a partitioned node is off without powering it off. Only `--pair` finds it.
+    FalseConfirmation,
 }
 
 impl Plant {
@@ -71,6 +73,7 @@ impl Plant {
             Self::EarlyDrop,
             Self::Untied,
             Self::RaftOnlyTolerance,
+            Self::FalseConfirmation,
         ];
         Rule::ALL.into_iter().map(Self::Rule).chain(others).collect()
     }

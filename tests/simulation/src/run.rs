@@ -2,7 +2,6 @@
 //! harmless operations interrupt nothing. Finally it cuts all power and checks that no acknowledged change is lost.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -20,8 +19,9 @@ use crate::clock::{Clock, Clocks};
 use crate::keys;
 use crate::machine::Machine;
 use crate::machine::power::Part;
+use crate::pair::{self, Workload};
 use crate::plant::Plant;
-use crate::setup::{self, Plan, REGISTERS, register};
+use crate::setup::{self, Plan};
 use crate::storm::plot::Plot;
 use crate::storm::{Storm, fault, heal};
 use crate::trace::Trace;
@@ -41,6 +41,8 @@ pub struct Options {
     pub replicated: bool,
     /// Whether the check of the reported [`crate::tolerance`] replaces the storms.
     pub tolerance: bool,
+    /// Whether the cluster is a [`pair`] in two-node mode. Can be combined with `replicated`.
+    pub pair: bool,
     /// Whether every line of the log is printed.
     pub log: bool,
 }
@@ -49,7 +51,7 @@ impl Options {
     /// The command that replays a seed with these options and a full log.
     pub fn replay_command(self, seed: u64) -> String {
         // Destructure every field, so that a new option cannot be forgotten.
-        let Self { plant, plot, tunes, routine, replicated, tolerance, log: _ } = self;
+        let Self { plant, plot, tunes, routine, replicated, tolerance, pair, log: _ } = self;
         let mut words = format!("cargo run --release -p pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
         words.extend(plot.map(|plot| format!(" --plot {plot}")));
@@ -57,6 +59,7 @@ impl Options {
         words.extend(routine.then_some(" --routine"));
         words.extend(replicated.then_some(" --replicated"));
         words.extend(tolerance.then_some(" --tolerance"));
+        words.extend(pair.then_some(" --pair"));
         words + " --log"
     }
 }
@@ -78,6 +81,8 @@ pub struct Outcome {
     pub answered: usize,
     /// The longest time from the end of a storm until everything ran.
     pub healed_within: Duration,
+    /// What a run in two-node mode has exercised.
+    pub pair: pair::Counts,
 }
 
 thread_local! {
@@ -162,7 +167,13 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
     };
     let trace = Trace::new(options.log);
     let world = Arc::new(World::new(&mut chance, trace, options.plant, shape.profile, scratch.path()));
-    let count = if options.tolerance { crate::tolerance::MACHINES } else { shape.members + usize::from(shape.spare) };
+    let count = if options.tolerance {
+        crate::tolerance::MACHINES
+    } else if options.pair {
+        pair::MACHINES
+    } else {
+        shape.members + usize::from(shape.spare)
+    };
     world.settle((0..count).map(|index| machine(&world, &shape, scratch.path(), index, &mut chance)).collect());
     let (storm, history) = (Arc::<Storm>::default(), Arc::<History>::default());
     let keys = Arc::<key_check::History>::default();
@@ -176,12 +187,16 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
         healed: Duration::ZERO,
         tunes: options.tunes,
     };
+    let mut counts = pair::Counts::default();
     let result = {
         let scenario = async {
             if options.routine {
                 crate::routine::play(&world, shape.members).await
             } else if options.tolerance {
                 crate::tolerance::play(&world).await
+            } else if options.pair {
+                let workload = if options.replicated { Workload::Database } else { Workload::Packages(shape.packages) };
+                pair::play(&world, workload, &history, &mut counts).await
             } else if options.replicated {
                 crate::replicated::play(&world, &storm, shape.members).await
             } else {
@@ -205,10 +220,11 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
         failure,
         hash: world.hash(),
         lasted: Duration::from_nanos(now()),
-        faults: storm.begun(),
+        faults: storm.begun() + counts.episodes,
         acts: world.acts.count(),
         answered: history.answered() + keys.answered() + world.writes.count(),
         healed_within: scenario.healed,
+        pair: counts,
     };
     world.machines().iter().for_each(|machine| machine.kill(&world, Part::Both));
     outcome
@@ -271,7 +287,7 @@ impl Scenario {
             self.quiet().await?;
         }
         self.power_loss_of_all().await?;
-        self.check_definitions().await?;
+        clients::check_definitions(&self.world, &self.history).await?;
         self.keys().await
     }
 
@@ -404,28 +420,6 @@ impl Scenario {
             machine.power_on(&self.world);
         }
         self.wait_for_recovery().await
-    }
-
-    /// Checks that the history of the definitions is linearizable and that no acknowledged update was lost.
-    async fn check_definitions(&self) -> Result<(), String> {
-        let last = loop {
-            let found = crate::members::read_linearizable(&self.world, |state| {
-                let held = |number: usize| {
-                    let entry = state.packages.get(&register(number, 0).name)?;
-                    Some((number, (entry.revision.0, entry.definition.description.parse().ok()?)))
-                };
-                (0..REGISTERS).filter_map(held).collect::<BTreeMap<_, _>>()
-            })
-            .await;
-            match found {
-                Some(last) => break last,
-                None => sleep(Duration::from_millis(100)).await,
-            }
-        };
-        if last.len() != REGISTERS {
-            return Err("I3 does not hold: a definition is gone".to_owned());
-        }
-        self.history.check(&last, now()).map_err(|what| format!("I3 or linearizability does not hold: {what}"))
     }
 
     /// Runs the key/value workload during and after another storm, cuts all power, resolves the open requests, and

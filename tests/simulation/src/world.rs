@@ -14,6 +14,7 @@ use crate::acts::Activities;
 use crate::check::writes::Writes;
 use crate::machine::Machine;
 use crate::net::Net;
+use crate::pair::device::Devices;
 use crate::plant::Plant;
 use crate::trace::Trace;
 use crate::wire::Recording;
@@ -55,6 +56,7 @@ pub struct World {
     pub acts: Activities,
     /// The writes that the replicated database has acknowledged.
     pub writes: Writes,
+    pub devices: Devices,
     pub plant: Option<Plant>,
     /// The initial timing profile.
     pub profile: Profile,
@@ -96,6 +98,7 @@ impl World {
             recording: Recording::default(),
             acts: Activities::default(),
             writes: Writes::default(),
+            devices: Devices::default(),
             plant,
             profile,
             fault_rates: Mutex::default(),

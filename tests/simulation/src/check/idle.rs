@@ -14,6 +14,11 @@ impl Idle {
         Self(world.acts.now(now()))
     }
 
+    /// A snapshot of one machine's resources.
+    pub fn on(world: &World, machine: usize) -> Self {
+        Self(world.acts.now(now()).into_iter().filter(|(_, act)| act.machine == machine).collect())
+    }
+
     /// Fails if any resource in the snapshot has stopped or restarted since.
     pub fn check(&self, world: &World, what: &str) -> Result<(), String> {
         let now = world.acts.now(now());

@@ -78,7 +78,7 @@ fn after_end(world: &World, machine: &Machine, ended: ExitReason) {
             world.broken(format!("I3 does not hold: n{} refuses its own store: {why}", machine.index + 1));
             machine.running().out_of_order = true;
         }
-        ExitReason::NoDisk(_) => {}
+        ExitReason::NoDisk(_) | ExitReason::Takeover => {}
         ExitReason::Retired { disk, .. } => {
             if disk {
                 // The disk may already have been repaired.

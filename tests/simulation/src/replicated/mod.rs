@@ -78,18 +78,22 @@ fn package(world: &World, members: usize) -> Result<Package, String> {
     nodes.rotate_left(world.chance().index(members));
     nodes.truncate(world.draw(2, members as u64) as usize);
     let (min_copies, restarts) = (world.draw(1, 2), world.draw(0, 1));
+    world.log(format_args!("copies on {nodes:?}, min_copies {min_copies}, restarts {restarts}"));
+    database(&nodes, min_copies, restarts)
+}
+
+pub(crate) fn database(nodes: &[String], min_copies: u64, restarts: u64) -> Result<Package, String> {
     let text = format!(
         "name = 'p1'\nnodes = {nodes:?}\n\
          [[resource]]\nkind = 'ip'\naddress = '10.0.1.1/24'\ndevice = 'eth0'\n\
          [[resource]]\nkind = 'postgresql'\ncluster = '15/main'\nmin_copies = {min_copies}\nrestarts = {restarts}\n\
          start_timeout = '10s'\nstop_timeout = '5s'\n"
     );
-    world.log(format_args!("copies on {nodes:?}, min_copies {min_copies}, restarts {restarts}"));
     parse("p1", &text).map_err(|error| format!("invalid package: {error:?}"))
 }
 
 /// Runs the package, and waits until all copies are in sync and a write is acknowledged, or until the data is lost.
-async fn recover(world: &Arc<World>, name: &PackageName, members: usize) -> Result<(), String> {
+pub(crate) async fn recover(world: &Arc<World>, name: &PackageName, members: usize) -> Result<(), String> {
     for machine in &world.machines()[..members] {
         let undrain = Command::UndrainNode { node: machine.name.clone() };
         setup::submit(world, undrain).await?;

@@ -66,6 +66,13 @@ fn a_tolerance_that_ignores_the_lease_sets_is_found() {
 }
 
 #[test]
+fn a_false_confirmation_in_two_node_mode_is_found() {
+    let options = Options { plant: Some(Plant::FalseConfirmation), pair: true, ..Options::default() };
+    let failure = run(1, options).failure.expect("it is not found");
+    assert!(failure.contains("I1 does not hold"), "{failure}");
+}
+
+#[test]
 fn a_move_without_the_preflight_is_found() {
     let options = Options { plant: Some(Plant::NoPreflight), routine: true, ..Options::default() };
     // The rollback repairs most unchecked moves, so few seeds find it. Seed 39 is the first.

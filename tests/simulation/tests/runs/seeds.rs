@@ -76,6 +76,18 @@ fn the_reported_tolerance_holds_during_membership_changes() {
 }
 
 #[test]
+fn a_pair_in_two_node_mode_survives_every_kind_of_failure() {
+    for (seed, replicated) in [(0, false), (1, false), (2, true)] {
+        let options = Options { pair: true, replicated, ..Options::default() };
+        let outcome = run(seed, options);
+        assert_eq!(outcome.failure, None, "again: {}", options.replay_command(seed));
+        let pair = outcome.pair;
+        let counts = [pair.automatic_takeovers, pair.confirmed_takeovers, pair.demotions, outcome.answered];
+        assert!(!counts.contains(&0), "seed {seed} left something untested: {outcome:?}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     let runs = std::thread::scope(|scope| {
         [4, 4, 5].map(|seed| scope.spawn(move || run(seed, Options::default()))).map(|run| run.join().unwrap())
