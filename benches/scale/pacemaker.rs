@@ -1,51 +1,29 @@
 //! The same packages under Pacemaker and Corosync: a group of an address and a program for each, in the same lab,
 //! without fencing. Requires Pacemaker and root.
 
+#[path = "../pair/daemons.rs"]
+mod daemons;
+
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pkgctl::lab::{Lab, LabNode, LabSpec, Moment, wait_until};
+use pkgctl::lab::{Lab, LabSpec, Moment, wait_until};
+
+pub use self::daemons::is_installed;
+use self::daemons::{command, paced};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-const PROGRAMS: [&str; 4] = ["corosync", "pacemakerd", "cibadmin", "crm_mon"];
 /// The timeout for Pacemaker's startup and for each measured step.
 const PATIENCE: Duration = Duration::from_secs(300);
 const COMMAND_WITHIN: Duration = Duration::from_secs(60);
-const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// Durations in seconds, or `None` after a timeout.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measured {
     pub up: Option<f64>,
     pub loss: Option<f64>,
-}
-
-pub fn is_installed() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    PROGRAMS.iter().all(|program| std::env::split_paths(&path).any(|dir| dir.join(program).exists()))
-}
-
-/// Runs Corosync and Pacemaker with per-node directories.
-fn command(place: &LabNode) -> Vec<String> {
-    let mut nodes = String::new();
-    for (number, (name, address)) in (1..).zip(&place.nodes) {
-        let _ = writeln!(nodes, " node {{\n ring0_addr: {address}\n name: {name}\n nodeid: {number}\n }}");
-    }
-    let configuration = format!(
-        "totem {{\n version: 2\n cluster_name: lab\n transport: udpu\n }}\nnodelist {{\n{nodes}}}\nquorum {{\n provider: \
-         corosync_votequorum\n }}\nlogging {{\n to_syslog: no\n to_stderr: no\n }}\n"
-    );
-    let script = format!(
-        "set -e; own={disk}/pacemaker; mkdir -p $own/etc $own/corosync $own/lib/cib $own/lib/pengine $own/lib/cores \
-         $own/lib/blackbox $own/log; printf '%s' '{configuration}' >$own/etc/corosync.conf; chown -R \
-         hacluster:haclient $own/lib $own/log; mount --bind $own/etc /etc/corosync; mount --bind $own/corosync \
-         /var/lib/corosync; mount --bind $own/lib /var/lib/pacemaker; mount --bind $own/log /var/log/pacemaker; mount -t \
-         tmpfs tmpfs /dev/shm; corosync -f & sleep 1; exec pacemakerd",
-        disk = place.disk.display()
-    );
-    vec!["/bin/sh".into(), "-c".into(), script]
 }
 
 /// A group for each package.
@@ -108,17 +86,4 @@ fn all_up(lab: &Lab, packages: usize, since: Moment, lost: Option<&str>) -> Opti
         (started && !on_lost).then(|| Moment::now().since(since).as_secs_f64())
     };
     wait_until(PATIENCE, paced(up))
-}
-
-/// Limits the polling rate, because each poll costs the node CPU time.
-fn paced<T>(mut poll: impl FnMut() -> Option<T>) -> impl FnMut() -> Option<T> {
-    let mut last_poll: Option<Moment> = None;
-    move || {
-        if last_poll.is_some_and(|at| Moment::now().since(at) < POLL_EVERY) {
-            return None;
-        }
-        let found = poll();
-        last_poll = Some(Moment::now());
-        found
-    }
 }
