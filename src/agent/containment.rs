@@ -140,7 +140,7 @@ impl<P: Platform> EventLoop<P> {
             let (RunningKind::Program { pid, .. }, place) = (&running.what, &running.place) else { continue };
             let unrecorded = self.consensus.read(|state| {
                 let resources = &state.packages.get(&place.package)?.definition.resources;
-                let resource = resources.iter().find(|resource| resource.name == place.resource)?;
+                let resource = resources.iter().find(|it| it.name == place.resource && it.has_leased_processes())?;
                 let (node, required) =
                     (state.nodes.get(&self.me)?, state.requires_containment(&place.package, resource));
                 Some(Instance::new(place.clone(), node.name.clone(), resource.clone(), required))

@@ -28,6 +28,8 @@ fn writes_wait_for_a_lost_standby_until_it_is_confirmed_off_and_a_reboot_loses_n
     bench.lab.power_on("n2").unwrap();
     until_both_vote(bench);
     bench.until("both are in sync", || run(bench, "n1", "replica status testpkg1").1.matches("in sync").count() == 2);
+    let status = bench.ctl("n1", &["status"]);
+    assert!(!status.contains("guarantee none"), "after the agent's restart: {status}");
     bench.ctl("n1", &["node", "leave"]);
     bench.lab.power_off("n1").unwrap();
     accepts_writes();
