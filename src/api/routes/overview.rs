@@ -34,6 +34,8 @@ const PAUSE_MS: u64 = 100;
 const PAUSE_PER_PACKAGE_US: u64 = 500;
 /// Timeout for queries to the leader. Without its response, warnings are less precise.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(100);
+/// A follower tolerates at least this much silence, which covers an election with a short lease.
+const FOLLOWER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Cache of the latest overview, shared by all clients.
 #[derive(Default)]
@@ -170,7 +172,10 @@ fn has_leader_contact<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
     let within = backend.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
     match raft.leader {
         Some((leader, _)) if leader == raft.node => within.is_some_and(|within| raft.leads_within(within)),
-        Some(_) => true,
+        // With pre-votes, a follower that cannot win an election keeps naming its lost leader.
+        Some(_) => {
+            raft.leader_heard.zip(within).is_none_or(|(ago, within)| ago.duration() <= within.max(FOLLOWER_PATIENCE))
+        }
         None => false,
     }
 }
