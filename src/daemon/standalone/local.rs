@@ -33,6 +33,9 @@ use crate::raft::{PeerCall, Peers};
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The error for a second request.
+const PAIR_RISK: &str = "in two-node mode, the other node may have quorum on its own, and then starts every package when it \
+     boots. Boot it only while it is disconnected from all networks and shared storage, and run `pkgctl cluster leave` \
+     on it before you reconnect it";
 const ALREADY_LEAVING: &str = "this node is already leaving the cluster; nothing was changed by this command";
 
 /// Why the member must shut down and restart.
@@ -221,7 +224,7 @@ impl LocalBackend for Local {
             node: self.agent.node_name(),
             voters: state.raft_voters.len(),
             last_log: self.agent.raft().last_log,
-            gives_up: gives_up(&others),
+            gives_up: gives_up(&others).into_iter().chain(state.two_node.on.then(|| PAIR_RISK.to_owned())).collect(),
             others,
             refused,
         })
