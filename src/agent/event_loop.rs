@@ -128,6 +128,10 @@ pub(super) enum AgentEvent {
     },
     /// This leader's attempt to fence a node has finished. The outcome is in the log, unless it could not be committed.
     FenceEnded(NodeId),
+    /// A probe of the peer's keeper has ended, in two-node mode.
+    PeerProbed {
+        answered: bool,
+    },
     /// An automatic takeover has ended, with its error if it failed.
     TakeoverEnded(Option<String>),
 }
@@ -338,6 +342,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Responded(session) => self.session_tracker.responded(session),
             AgentEvent::Program { node, program } => self.programs.record(node, program),
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
+            AgentEvent::PeerProbed { answered } => self.peer_watch.ignores_probes = !answered,
             AgentEvent::TakeoverEnded(failure) => self.peer_watch.attempt_ended(failure, self.platform.now()),
         }
     }

@@ -166,6 +166,10 @@ impl<P: Platform> Fencer<P> {
                 why: format!("this node has not received the fencing request yet (log entry {begun})"),
             };
         }
+        let delay = self.consensus.read(|state| state.fence_devices.get(&node).map(|device| device.delay));
+        if let Some(delay) = delay.filter(|delay| *delay > Millis(0)) {
+            P::Rt::sleep(delay.duration()).await;
+        }
         let current = |s: &crate::engine::State| s.fencing.get(&node).is_some_and(|f| f.under_way && f.begun == begun);
         self.cut_power(node, action, || self.consensus.read(current)).await
     }
@@ -175,10 +179,6 @@ impl<P: Platform> Fencer<P> {
         let Some((name, devices)) = self.devices(node) else {
             return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
         };
-        let delay = devices[0].device.delay;
-        if delay > Millis(0) {
-            P::Rt::sleep(delay.duration()).await;
-        }
         let (mut failures, mut is_absent) = (Vec::new(), true);
         for level in by_level(&devices) {
             if !is_wanted() {
@@ -209,7 +209,9 @@ impl<P: Platform> Fencer<P> {
         if let Some(why) = unusable(level, level[0].level) {
             return (0, FenceSaid::Failed { why });
         }
-        if let ([only], FenceAction::Reboot) = (level, action) {
+        // In a pair the node is usually off already, and an IPMI power cycle would leave it off.
+        let is_pair = self.consensus.read(|state| state.two_node.on);
+        if let ([only], FenceAction::Reboot, false) = (level, action, is_pair) {
             return (0, self.run(&only.device, name, action.word(), only.device.timeout).await);
         }
         let (off, status) = (FenceAction::Off.word(), FenceVerb::Status.word());

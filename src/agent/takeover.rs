@@ -43,6 +43,10 @@ impl<P: Platform> Takeover<P> {
         Self { fencer, view, has_stopped_raft: Arc::default(), restart: async_channel::bounded(1) }
     }
 
+    pub(super) fn has_stopped_raft(&self) -> bool {
+        self.has_stopped_raft.load(Ordering::SeqCst)
+    }
+
     /// Runs an operator's attempt in a task, so that a client that disconnects cannot leave Raft stopped.
     pub(super) async fn request(&self, action: Option<FenceAction>, by: String) -> Result<LogIndex, BackendError> {
         let (takeover, (finished, outcome)) = (self.clone(), async_channel::bounded(1));

@@ -14,12 +14,14 @@ use super::platform::Platform;
 use super::spawn;
 use super::takeover::Takeover;
 use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::two_node::SILENCE_MIN;
 use crate::engine::{LogIndex, NodeId, SessionId, VoterTime, fence};
-use crate::keeper_protocol::{PAIRS, ToKeeper};
+use crate::keeper_protocol::{Op, OperationOutcome, PAIRS, ToKeeper};
 
 /// How long a keeper that is shutting down stays up so that the node can give up its vote.
 const DEMOTION_WITHIN: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct PeerWatch {
@@ -31,6 +33,9 @@ pub(super) struct PeerWatch {
     /// that resumes from a pause fence a healthy peer.
     keeper_missed: Option<VoterTime>,
     leader_missed: Option<VoterTime>,
+    probed: Option<VoterTime>,
+    /// The peer's keeper did not answer the last probe.
+    pub(super) ignores_probes: bool,
     /// Since when the peer has been due for fencing.
     pub(super) overdue: Option<VoterTime>,
     is_fencing: bool,
@@ -98,7 +103,11 @@ impl<P: Platform> EventLoop<P> {
         // The task reads `overdue` from the view.
         self.publish();
         let has_dead_interface = self.keeper.as_ref().is_some_and(|keeper| !keeper.lease.dead_interfaces.is_empty());
-        let delay = self.consensus.read(|state| state.fence_delay_of(self.me, peer, has_dead_interface));
+        let delay = self.consensus.read(|state| {
+            let pings =
+                DeadInterfaces::default().with_unanswered_pings(self.pings.unreachable(state.interfaces.get(&self.me)));
+            state.fence_delay_of(self.me, peer, has_dead_interface || !pings.is_empty())
+        });
         let (takeover, back) = (self.takeover.clone(), self.to_self.clone());
         spawn::<P>(async move {
             let failure = fence_after(&takeover, peer, delay, overdue).await;
@@ -113,7 +122,9 @@ impl<P: Platform> EventLoop<P> {
             return None;
         };
         let session = self.consensus.read(|state| state.session_of(peer));
-        let is_silent = session.is_some_and(|session| self.silent.contains_key(&session));
+        self.probe_peer(peer, now);
+        let is_silent =
+            session.is_some_and(|session| self.silent.contains_key(&session) || self.peer_watch.ignores_probes);
         let is_leaderless = !has_leader_contact(&self.consensus.status(), MAJORITY_WITHIN);
         let keeper_limit = self.ttl().max(SILENCE_MIN);
         let agent_limit = if session.is_some() { self.platform.agent_grace() } else { keeper_limit };
@@ -126,9 +137,26 @@ impl<P: Platform> EventLoop<P> {
         (keeper_is_lost || agent_is_lost).then_some(peer)
     }
 
+    /// A peer that cannot receive still sends heartbeats, but misses this node's. The probe makes both nodes notice such a
+    /// fault together; otherwise the fence delay would not keep their attempts apart.
+    fn probe_peer(&mut self, peer: NodeId, now: VoterTime) {
+        let watch = &mut self.peer_watch;
+        if watch.probed.is_some_and(|at| now.since(at) < PROBE_INTERVAL) {
+            return;
+        }
+        watch.probed = Some(now);
+        let (keeper_host, back) = (self.keeper_host.clone(), self.to_self.clone());
+        spawn::<P>(async move {
+            if let OperationOutcome::Reached(reached) = keeper_host.execute(Op::Reach { nodes: vec![peer] }).await {
+                let _ = back.send(AgentEvent::PeerProbed { answered: reached.contains_key(&peer) }).await;
+            }
+        });
+    }
+
     /// The peer, if this node needs its vote, and is healthy and current by the applied state.
     fn fenceable_peer(&self, now: VoterTime) -> Option<NodeId> {
-        if self.leaving || !self.consensus.read(|state| state.fences_automatically(self.me)) {
+        let is_exiting = self.leaving || self.takeover.has_stopped_raft();
+        if is_exiting || !self.consensus.read(|state| state.fences_automatically(self.me)) {
             return None;
         }
         let keeper = self.present_keeper().filter(|_| now.since(self.last_keeper_message) <= KEEPER_SILENCE_MAX)?;

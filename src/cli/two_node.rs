@@ -158,11 +158,11 @@ pub(super) async fn follow_packages(
     let maintenance: Vec<WorkedOn> = client.after_change().get("/v1/maintenance").await?;
     let judge = |view: &PackageView| {
         let scopes = [Scope::Everything, Scope::Package(view.name.clone())];
-        let is_blocked = maintenance.iter().any(|one| scopes.contains(&one.scope))
-            || view.nodes.iter().all(|node| node.name == peer.name || !node.permitted);
+        let is_blocked =
+            maintenance.iter().any(|one| scopes.contains(&one.scope)) || view.nodes.iter().all(|node| !node.eligible);
         match view.state {
             StateWord::FailingOver if is_blocked => {
-                GoalStatus::Missed(format!("package '{}' is {}", view.name, view.headline()))
+                GoalStatus::Unavailable(format!("package '{}' is {}", view.name, view.headline()))
             }
             _ => effects::restarted(view, index),
         }

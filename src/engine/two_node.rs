@@ -110,7 +110,11 @@ impl State {
         voter_sets: &[BTreeSet<NodeId>],
     ) -> Result<NodeId, NotCurrent> {
         let peer = self.peer_of(me).ok_or(NotCurrent::NoPair)?;
-        if !voter_sets.iter().chain(self.lease_sets.values()).all(|set| set.contains(&me)) {
+        let sets = || voter_sets.iter().chain(self.lease_sets.values());
+        if sets().flatten().any(|voter| ![me, peer].contains(voter)) {
+            return Err(NotCurrent::NoPair);
+        }
+        if !sets().all(|set| set.contains(&me)) {
             return Err(NotCurrent::NoVote);
         }
         registered.map(|_| peer).ok_or(NotCurrent::Unregistered)

@@ -57,8 +57,8 @@ pub enum ProposeError {
     /// No leader accepted the command in time. It was not appended.
     #[error(
         "no leader accepted the command within {0:?}; it was not applied. Changes need a majority of voters, and \
-         packages keep running only while a majority of keepers is reachable (except in maintenance with \
-         --keep-running). `pkgctl status` shows which nodes are down", .within.duration()
+         packages keep running only while a majority of keepers is reachable (except in two-node mode, and in \
+         maintenance with --keep-running). `pkgctl status` shows which nodes are down", .within.duration()
     )]
     NoLeader { within: Millis },
     /// The command exceeds [`ENTRY_MAX_BYTES`]. It was not appended.

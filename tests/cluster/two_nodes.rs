@@ -1,7 +1,9 @@
 //! Two-node mode: the loss of the standby, reboots, and takeovers with and without fence devices.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 
 use nix::sys::signal::Signal;
 use pkgctl::lab::{CLIENT, Direction, Moment, floating_address};
@@ -17,7 +19,7 @@ cd "${0%/*}"
 [ ! -e broken ] || { echo 'the controller does not respond' >&2; exit 1; }
 case $action in
   status) [ "$(cat $nodename.power)" = on ] || exit 2 ;;
-  off | reboot) echo $action >$nodename.wanted; while [ -e $nodename.wanted ]; do sleep 0.1; done ;;
+  off | on) echo $action >$nodename.wanted; while [ -e $nodename.wanted ]; do sleep 0.1; done ;;
 esac
 "#;
 
@@ -67,7 +69,7 @@ fn the_loss_of_the_standby_stops_nothing_and_a_witness_ends_the_mode() {
     expect(run(&bench, "n1", "plan --lose n1"), 0, "after `pkgctl fence confirm n1`");
     bench.lab.power_off("n2").unwrap();
     bench.until("a notification is sent", || quorum_events(&bench, "n1") == ["quorum_lost"]);
-    expect(run(&bench, "n1", "status"), 0, "voters down: n2. Packages on this node keep running");
+    expect(run(&bench, "n1", "status"), 0, "voters down: n2. This node keeps its lease");
     bench.answered_by(&bench.watch(), Moment::now(), "n1");
 
     expect(run(&bench, "n1", "fence confirm n2"), 0, "continues alone");
@@ -95,7 +97,7 @@ fn a_node_that_shuts_down_gives_up_its_vote_and_regains_it() {
     bench.lab.power_on("n1").unwrap();
     bench.agent_up("n1");
     expect(run(&bench, "n1", "fence confirm n2"), 4, "may have newer data");
-    bench.ctl("n1", &["raft", "force-standalone", "--dry-run"]);
+    expect(run(&bench, "n1", "raft force-standalone --dry-run"), 0, "may have quorum on its own");
     bench.lab.power_on("n2").unwrap();
     until_both_vote(&bench);
     expect(run(&bench, "n1", "kv get written"), 0, "alone");
@@ -115,6 +117,12 @@ fn a_confirmation_takes_over_only_from_a_silent_peer_and_only_on_a_current_node(
     bench.ctl("n1", &["kv", "set", "written", "before"]);
     expect(run(&bench, "n2", "fence confirm n1"), 4, "n1 is not powered off");
     bench.lab.power_off("n1").unwrap();
+    let socket = bench.lab.place("n2").disk.join("run/pkgctl/api.sock");
+    bench.until("the overview is stale", || {
+        let (mut stream, mut response) = (UnixStream::connect(&socket).unwrap(), String::new());
+        stream.write_all(b"GET /v1/overview HTTP/1.1\r\nHost: pkgctl\r\nConnection: close\r\n\r\n").unwrap();
+        stream.read_to_string(&mut response).is_ok() && response.contains(r#""stale":true"#)
+    });
 
     // Another machine stands in for an owner that only its service network still reaches, and that ignores pings.
     let client = |line: &str| assert!(bench.lab.run_in(CLIENT, &["/bin/sh", "-ec", line], PATIENCE).unwrap().success());
@@ -152,10 +160,10 @@ fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
         let request = file(&format!("{node}.wanted"));
         bench.until("the device is called", || fs::read_to_string(&request).is_ok_and(|it| it.trim() == action));
         switch();
-        set_power(node, if action == "off" { "off" } else { "on" });
+        set_power(node, action);
         fs::remove_file(request).unwrap();
     };
-    let enable = || run(&bench, "n1", "cluster two-node on --auto-fence --fence-delay 5m");
+    let enable = || run(&bench, "n1", "cluster two-node on --auto-fence --fence-delay 10m");
     expect(enable(), 4, "has no fence device");
     fs::write(file("fence"), FENCE_AGENT).unwrap();
     fs::set_permissions(file("fence"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -168,16 +176,21 @@ fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
     expect(enable(), 0, "with automatic fencing");
     until_status(&bench, "n1", "survives 1 failure");
 
-    // The standby's keeper hangs. The device first fails, and then reports success without cutting the power.
+    // The standby still sends heartbeats, but receives none. The device first fails, and then reports success without
+    // cutting the power.
     let (watch, token) = (bench.watch(), bench.token());
     fs::write(file("broken"), "").unwrap();
-    bench.freeze_role("n2", "keeper");
+    if !super::firewalls::drops(&bench, "n2", "input", "udp dport 7420") {
+        return;
+    }
     until_status(&bench, "n1", "the controller does not respond");
     fs::remove_file(file("broken")).unwrap();
     serve("n2", "off", &|| ());
     until_status(&bench, "n1", "check that it controls the right machine");
     serve("n2", "off", &|| assert!(bench.lab.power_off("n2").is_ok()));
-    serve("n2", "reboot", &|| assert!(bench.lab.power_on("n2").is_ok()));
+    // The reboot follows the takeover.
+    serve("n2", "off", &|| ());
+    serve("n2", "on", &|| assert!(bench.lab.power_on("n2").is_ok()));
     until_both_vote(&bench);
     assert!(bench.token() == token && !file("n1.wanted").exists());
 

@@ -10,17 +10,28 @@ use crate::package::kind::ReplicationMode;
 use crate::raft::RaftStatus;
 
 /// Whether either node could fail now, and the other would take over unaided. `up` holds the voters that work.
-pub(super) fn tolerates_failure(state: &State, up: &BTreeSet<NodeId>) -> bool {
+pub(super) fn tolerates_failure(state: &State, raft: &RaftStatus, up: &BTreeSet<NodeId>) -> bool {
     let can_fence = |node: &NodeId| {
         let mut probes = state.evidence.values().filter_map(|evidence| evidence.probed.get(node));
         state.fences_automatically(*node) && probes.all(|probed| probed.fence_failure.is_none())
     };
-    up.len() == 2 && up.iter().all(can_fence) && !state.members_change()
+    let has_contact = state.peer_of(raft.node).is_some_and(|peer| is_in_contact(state, raft, peer));
+    has_contact && up.len() == 2 && up.iter().all(can_fence) && !state.members_change()
 }
 
-/// Replaces the warnings about voters. `is_peer_up` is this node's own observation.
-pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: NodeId, is_peer_up: bool) -> Vec<String> {
+/// Whether the peer's agent has taken part in Raft within a lease duration.
+fn is_in_contact(state: &State, raft: &RaftStatus, peer: NodeId) -> bool {
+    let heard = match raft.leader {
+        Some((leader, _)) if leader == peer => raft.leader_heard,
+        Some(_) | None => raft.peers.get(&peer).and_then(|progress| progress.heard),
+    };
+    heard.zip(state.cluster.as_ref()).is_some_and(|(ago, cluster)| ago < cluster.profile.ttl())
+}
+
+/// Replaces the warnings about voters.
+pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: NodeId) -> Vec<String> {
     let (me, name) = (local.node, state.name_of(peer));
+    let is_peer_up = state.present(&local.silent).contains(&peer) && is_in_contact(state, raft, peer);
     let peer_votes = raft.voters.contains(&peer) || state.has_any_vote(peer);
     let first = match (is_peer_up, peer_votes) {
         (true, true) if state.has_any_vote(me) => manual_takeover(state),
@@ -32,7 +43,10 @@ pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: No
         )),
         (false, true) => Some(format!("{VotersDown} {name}. {}", lost_peer(state, raft, local, &name))),
     };
-    let waiting = if is_peer_up { Vec::new() } else { waiting_writes(state, peer) };
+    let mut waiting = if is_peer_up { Vec::new() } else { waiting_writes(state, peer) };
+    if !is_peer_up && !state.is_idle(peer) {
+        waiting.push(format!("the packages of {name} may be down"));
+    }
     first.into_iter().chain(waiting).collect()
 }
 
@@ -56,10 +70,12 @@ fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, name: &str) -> Str
              docs/guides/standalone.md"
         );
     }
-    let own = if local.lease.is_live() { "keep running" } else { "have stopped" };
-    let automatic = if state.fences_automatically(local.node) { " This node is trying to fence it." } else { "" };
+    let own =
+        if local.lease.is_live() { "keeps its lease" } else { "has lost its lease, and its packages have stopped" };
+    let automatic =
+        if state.fences_automatically(local.node) { " If this lasts, this node tries to fence it." } else { "" };
     format!(
-        "Packages on this node {own} (two-node mode), but nothing can fail over or be changed without {name}.\
+        "This node {own} (two-node mode). Nothing can fail over, be changed or be reported without {name}.\
          {automatic} Once you have verified that {name} is powered off, run `pkgctl fence confirm {name}` on this node"
     )
 }

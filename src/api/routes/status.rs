@@ -119,9 +119,9 @@ pub(super) fn cluster_status(
     let unresponsive_agents = leader.map(|leader| unresponsive_agents(state, local, leader)).unwrap_or_default();
     let reverted: BTreeSet<NodeId> = leader.unwrap_or(raft).reverted().collect();
     let unresponsive_agents = &unresponsive_agents - &reverted;
-    let is_tolerant_pair =
-        leader.is_some_and(|leader| pair_status::tolerates_failure(state, &usable_voters(state, local, leader)));
-    let survives = if is_tolerant_pair { 1 } else { tolerance(state, local, leader.unwrap_or(raft)).failures() };
+    let usable = usable_voters(state, local, leader.unwrap_or(raft));
+    let is_tolerant_pair = pair_status::tolerates_failure(state, raft, &usable);
+    let survives = if is_tolerant_pair { 1 } else { Tolerance::of(state, usable).failures() };
     let messages = waits.iter().map(|why| format!("a cluster change is pending: {why}"));
     let apart: BTreeSet<NodeId> = local.lease.apart.keys().copied().collect();
     let unreached = (!apart.is_empty()).then(|| {
@@ -356,10 +356,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
     all.extend(standalone_warning(state));
     let peer = state.peer_of(local.node);
     all.extend(match peer {
-        Some(peer) => {
-            let is_up = present(state, local).contains(&peer) && answering.contains(&peer);
-            pair_status::warnings(state, raft, local, peer, is_up)
-        }
+        Some(peer) => pair_status::warnings(state, raft, local, peer),
         None => tolerance_warnings(state, local, answering),
     });
     all.extend(watchdog_warnings(state, local));

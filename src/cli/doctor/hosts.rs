@@ -35,8 +35,8 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let owners: Vec<&NodeDiagnostics> = survey.nodes.iter().filter(|one| !is_witness(&one.node)).collect();
     let single = list(owners.iter().filter(|one| one.networks < 2).map(|one| &one.node));
     if owners.len() > 1 && !single.is_empty() {
-        let message =
-            format!("there is only one cluster network on {single}; if that network fails, the packages there stop");
+        let effect = if survey.two_node.on { "the nodes lose quorum" } else { "the packages there stop" };
+        let message = format!("there is only one cluster network on {single}; if that network fails, {effect}");
         findings.push(Finding::advice(
             "network",
             message,
