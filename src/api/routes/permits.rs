@@ -145,6 +145,7 @@ mod tests {
         ("get", "/v1/status", Role::Viewer),
         ("get", "/v1/overview", Role::Viewer),
         ("get", "/v1/changes", Role::Viewer),
+        ("get", "/v1/cluster/two-node", Role::Viewer),
         ("get", "/v1/incidents", Role::Viewer),
         ("get", "/v1/plan", Role::Viewer),
         ("get", "/v1/raft", Role::Viewer),
