@@ -345,6 +345,7 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
         ("POST", "/v1/packages/{name}/move" | "/v1/raft/step-down") => ("", text(r#"{"to":"n2"}"#)),
         ("GET", "/v1/packages/{name}/log") => ("offset=1&tail=2&within_ms=0&node=n1", text("")),
         ("PUT", "/v1/cluster/profile") => ("", text(r#"{"profile":"vm"}"#)),
+        ("PUT", "/v1/cluster/two-node") => ("", text(r#"{"on":false}"#)),
         ("POST", "/v1/cluster/restore") => {
             let settings = serde_json::json!({
                 "cluster": "00000000000000ab", "level": 3, "profile": "default", "token": 7, "nodes": {},
