@@ -118,7 +118,7 @@ impl<P: Platform> Takeover<P> {
         whole.state.check_current(self.fencer.me, registered, &whole.head.membership.configs).map_err(|why| {
             BackendError::Refused(format!(
                 "cannot take over: {why}, so the other node may have newer data; nothing was changed. Bring the other \
-                 node back; if it is lost for good, see docs/guides/standalone.md"
+                 node back; if it cannot return, see docs/guides/standalone.md"
             ))
         })
     }

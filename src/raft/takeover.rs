@@ -14,7 +14,7 @@ use super::store::snapshot::{Snapshot, SnapshotHead};
 use crate::engine::State;
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Stops Raft for good, but leaves the store open. Returns the result of the whole log, which can no longer change.
+    /// Stops Raft permanently, but leaves the store open. Returns the final result of the whole log.
     pub(crate) async fn freeze(&self) -> io::Result<AppliedState> {
         self.inner.raft.shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
         self.apply_whole_log()

@@ -66,7 +66,7 @@ fn manual_takeover(state: &State) -> Option<String> {
 fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, name: &str) -> String {
     if let Err(why) = state.check_current(local.node, local.lease.session, std::slice::from_ref(&raft.voters)) {
         return format!(
-            "This node cannot run packages or take over: {why}. Bring {name} back; if it is lost for good, see \
+            "This node cannot run packages or take over: {why}. Bring {name} back; if it cannot return, see \
              docs/guides/standalone.md"
         );
     }
