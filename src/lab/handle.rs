@@ -78,6 +78,8 @@ pub struct Lab {
 struct Testbed {
     process: Child,
     orders: Option<BufReader<UnixStream>>,
+    /// The nodes outlive a killed testbed briefly, and can create files until they have exited.
+    inits: Vec<Process>,
 }
 
 impl Lab {
@@ -268,7 +270,11 @@ impl Lab {
     fn order(&self, order: &Order) -> Result<(Moment, Option<i32>), LabError> {
         let mut testbed = self.testbed.lock().unwrap_or_else(PoisonError::into_inner);
         match testbed.ask(order)? {
-            TestbedResponse::Done { at, pid } => Ok((at, pid)),
+            TestbedResponse::Done { at, pid } => {
+                testbed.inits.retain(|init| !init.ended());
+                testbed.inits.extend(pid.and_then(|pid| Process::open(Pid::from_raw(pid)).ok()));
+                Ok((at, pid))
+            }
             TestbedResponse::Failed { reason } | TestbedResponse::NotPermitted { reason } => {
                 Err(LabError::Refused { reason })
             }
@@ -288,7 +294,7 @@ impl Testbed {
             .stdout(Stdio::null())
             .spawn()
             .map_err(io("start pkgctl lab-bed"))?;
-        let mut testbed = Self { process, orders: Some(BufReader::new(ours)) };
+        let mut testbed = Self { process, orders: Some(BufReader::new(ours)), inits: Vec::new() };
         send(testbed.socket()?.get_mut(), spec).map_err(io("write to its testbed"))?;
         Ok(testbed)
     }
@@ -342,6 +348,9 @@ impl Drop for Testbed {
             let _ = self.process.kill();
         }
         let _ = self.process.wait();
+        for init in &self.inits {
+            let _ = init.wait_for_exit(TESTBED_LIMIT);
+        }
     }
 }
 
