@@ -126,6 +126,9 @@ impl Monitor {
         if !group.is_up(node) {
             return Some("its node is down".to_owned());
         }
+        if group.state.is_departing(node) {
+            return Some("its node is shutting down".to_owned());
+        }
         let id = group.copy(node).id.filter(|_| group.mode == ReplicationMode::Sync)?;
         let positions = seen.positions.as_ref()?;
         let follower = positions.followers.get(&id);
@@ -193,8 +196,8 @@ impl Monitor {
             return is_allowed.then_some(Change::Rebuild { node: me, replace: false });
         }
         let is_pausing = self.membership.is_some_and(|(at, claim)| claim == primary && now.since(at) < self.join_pause);
-        let following =
-            seen.following.filter(|claim| *claim == primary.index && !is_pausing && !group.is_follower(me))?;
+        let may_join = !is_pausing && !group.is_follower(me) && !group.state.is_departing(me);
+        let following = seen.following.filter(|claim| *claim == primary.index && may_join)?;
         Some(Change::Join { node: me, copy: seen.content.id()?, following, rebuilt: seen.rebuilt })
     }
 

@@ -31,6 +31,8 @@ fn writes_wait_for_a_lost_standby_until_it_is_confirmed_off_and_a_reboot_loses_n
     let status = bench.ctl("n1", &["status"]);
     assert!(!status.contains("guarantee none"), "after the agent's restart: {status}");
     bench.ctl("n1", &["node", "leave"]);
+    let copies = bench.ctl("n2", &["replica", "status", "testpkg1"]);
+    assert!(copies.lines().any(|line| line.contains(" n1 ") && line.contains("stale")), "writes wait for n1: {copies}");
     bench.lab.power_off("n1").unwrap();
     accepts_writes();
 }
