@@ -111,9 +111,7 @@ impl<P: Platform> Backend for Agent<P> {
     }
 
     fn node_warnings(&self) -> Vec<String> {
-        let failure =
-            self.view.get().takeover_failure.map(|why| format!("automatic takeover failed, and is retried: {why}"));
-        self.platform.node_warnings().into_iter().chain(failure).collect()
+        self.platform.node_warnings().into_iter().chain(self.view.get().peer_warning).collect()
     }
 
     fn figures(&self) -> Figures {

@@ -21,6 +21,7 @@ use super::parts::Part;
 use super::platform::Platform;
 use super::runner::{Runner, START_SLOT_TIMEOUT, STARTS_MAX};
 use super::session_tracker::SessionTracker;
+use super::sole_voter::AbsentPeer;
 use super::stalled_change::StalledChange;
 use super::takeover::Takeover;
 use super::two_node::PeerWatch;
@@ -37,9 +38,9 @@ use crate::engine::supervisor::{Finding, Settled};
 use crate::engine::{Command, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, Token, VoterTime};
 use crate::keeper_protocol::STEERS;
 use crate::keeper_protocol::link::KeeperEvent;
-use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, ToKeeper, UPGRADES, Welcome};
+use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, OperationOutcome, ToKeeper, UPGRADES, Welcome};
 use crate::package::{Millis, On, PackageName, ResourceName};
-use crate::raft::{Committed, Consensus, ProposeError, RaftStatus, Role};
+use crate::raft::{Committed, Consensus, ProposeError, RaftStatus};
 use crate::resource::inspector::Inspection;
 
 /// The loop wakes at least this often, to send the keeper a heartbeat and to step the state machines.
@@ -132,6 +133,10 @@ pub(super) enum AgentEvent {
     PeerProbed {
         answered: bool,
     },
+    /// The only voter of a pair has probed its peer's cluster port.
+    AbsentPeerProbed {
+        is_standalone: bool,
+    },
     /// An automatic takeover has ended, with its error if it failed.
     TakeoverEnded(Option<String>),
 }
@@ -191,6 +196,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) fencer: Fencer<P>,
     pub(super) takeover: Takeover<P>,
     pub(super) peer_watch: PeerWatch,
+    pub(super) absent_peer: AbsentPeer,
     pub(super) fence_probes: super::fence_probes::FenceProbes,
     /// Nodes that this agent is fencing as leader.
     pub(super) fencing: BTreeSet<NodeId>,
@@ -264,6 +270,7 @@ impl<P: Platform> EventLoop<P> {
             fencer: takeover.fencer.clone(),
             takeover,
             peer_watch: PeerWatch::default(),
+            absent_peer: AbsentPeer::default(),
             fence_probes: Default::default(),
             fencing: BTreeSet::new(),
             leaving: false,
@@ -343,6 +350,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Program { node, program } => self.programs.record(node, program),
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
             AgentEvent::PeerProbed { answered } => self.peer_watch.ignores_probes = !answered,
+            AgentEvent::AbsentPeerProbed { is_standalone } => self.absent_peer_probed(is_standalone),
             AgentEvent::TakeoverEnded(failure) => self.peer_watch.attempt_ended(failure, self.platform.now()),
         }
     }
@@ -357,6 +365,7 @@ impl<P: Platform> EventLoop<P> {
         self.update_sessions(now);
         self.configure();
         self.ping();
+        self.watch_absent_peer(now);
         self.report_node_state();
         self.relay_keep_running();
         self.relay_two_node();
@@ -405,7 +414,7 @@ impl<P: Platform> EventLoop<P> {
         let is_cut_off = self.apart.is_own(&status.voters);
         // The timeout follows the lease TTL if the keeper already knows that `listen` is cut off from a majority.
         let within = if is_cut_off { self.ttl() / 2 } else { MAJORITY_WITHIN };
-        let is_heard = has_leader_contact(&status, within) && !self.last_proposal_failed;
+        let is_heard = status.has_leader_contact(within) && !self.last_proposal_failed;
         let is_sought = self.keeper.as_ref().is_some_and(|keeper| keeper.lease.is_sought);
         // Giving up would only cause an outage while no other node can take over.
         let is_sought = is_sought && !self.keeps_running() && !self.votes_in_pair();
@@ -595,7 +604,7 @@ impl<P: Platform> EventLoop<P> {
         let has_departed = self.leaving && self.consensus.read(|state| state.two_node.on);
         if clean && !has_departed && self.session_tracker.may_register(self.platform.now()) {
             let register = self.consensus.read(|state| super::self_report::register(state, self.me, nonce, &lease));
-            let register = register.filter(|_| !self.has_unstopped_services());
+            let register = register.filter(|_| !self.has_unstopped_services() && !self.peer_may_be_standalone());
             register.into_iter().for_each(|command| self.propose("register".to_owned(), command));
         }
     }
@@ -626,7 +635,7 @@ impl<P: Platform> EventLoop<P> {
             notes: self.notes.clone(),
             waits: self.stalled_change.shown(),
             peer_overdue: self.peer_watch.overdue,
-            takeover_failure: self.peer_watch.failure.clone(),
+            peer_warning: self.absent_peer.warning().or_else(|| self.peer_watch.warning()),
         });
     }
 
@@ -667,18 +676,16 @@ impl<P: Platform> EventLoop<P> {
     }
 }
 
-/// Whether the event is a lease update. These are frequent, and affect duties only through the log or the session.
+/// Whether the event is a lease update or a probe. These are frequent, and affect duties only through the log or the
+/// session.
 fn is_routine(event: &AgentEvent) -> bool {
     match event {
-        AgentEvent::Keeper(KeeperEvent::Said(frame)) => matches!(**frame, FromKeeper::Lease(_)),
+        AgentEvent::Keeper(KeeperEvent::Said(frame)) => {
+            matches!(**frame, FromKeeper::Lease(_) | FromKeeper::Done { outcome: OperationOutcome::Reached(_), .. })
+        }
+        AgentEvent::PeerProbed { .. } | AgentEvent::AbsentPeerProbed { .. } => true,
         _ => false,
     }
-}
-
-/// Whether this node has had contact with a leader within that time. A leader needs contact with a majority.
-pub(super) fn has_leader_contact(status: &RaftStatus, within: Duration) -> bool {
-    let heard = if status.role == Role::Leader { status.majority_heard } else { status.leader_heard };
-    heard.is_some_and(|ago| ago.duration() < within)
 }
 
 /// Whether everything that a known leader committed is applied here. Without a leader nothing is known to be current.

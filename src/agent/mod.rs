@@ -63,6 +63,7 @@ mod runner;
 mod secrets;
 mod self_report;
 mod session_tracker;
+mod sole_voter;
 mod stalled_change;
 mod steering;
 mod takeover;

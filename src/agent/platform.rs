@@ -13,7 +13,7 @@ use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
-use crate::engine::{Nonce, VoterTime, WallMillis};
+use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
 use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question};
@@ -257,6 +257,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// Whether a machine responds within a second, to a ping or on this port.
     fn host_answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
         async { false }
+    }
+
+    /// The member that the server at this address claims to be. The claim is not authenticated.
+    fn member_at(&self, _address: SocketAddr) -> impl Future<Output = Option<(ClusterId, NodeId)>> + Send {
+        async { None }
     }
 
     /// Whether a floating address responds within a second, to a ping or, with `uses_arp`, to a duplicate probe.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{pending, select};
 use openraft::AsyncRuntime;
 
-use super::event_loop::{AgentEvent, EventLoop, MAJORITY_WITHIN, has_leader_contact};
+use super::event_loop::{AgentEvent, EventLoop, MAJORITY_WITHIN};
 use super::leading::KEEPER_SILENCE_MAX;
 use super::platform::Platform;
 use super::spawn;
@@ -42,10 +42,14 @@ pub(super) struct PeerWatch {
     failures: u32,
     retry_at: Option<VoterTime>,
     /// The error of the last attempt.
-    pub(super) failure: Option<String>,
+    failure: Option<String>,
 }
 
 impl PeerWatch {
+    pub(super) fn warning(&self) -> Option<String> {
+        self.failure.as_ref().map(|why| format!("automatic takeover failed, and is retried: {why}"))
+    }
+
     pub(super) fn attempt_ended(&mut self, failure: Option<String>, now: VoterTime) {
         self.is_fencing = false;
         if failure.is_some() {
@@ -125,7 +129,7 @@ impl<P: Platform> EventLoop<P> {
         self.probe_peer(peer, now);
         let is_silent =
             session.is_some_and(|session| self.silent.contains_key(&session) || self.peer_watch.ignores_probes);
-        let is_leaderless = !has_leader_contact(&self.consensus.status(), MAJORITY_WITHIN);
+        let is_leaderless = !self.consensus.status().has_leader_contact(MAJORITY_WITHIN);
         let keeper_limit = self.ttl().max(SILENCE_MIN);
         let agent_limit = if session.is_some() { self.platform.agent_grace() } else { keeper_limit };
         let lasts = |since: &mut Option<VoterTime>, holds: bool, limit: Duration| {
@@ -163,8 +167,8 @@ impl<P: Platform> EventLoop<P> {
         self.consensus.fit().ok()?;
         let voters = self.consensus.status().voters;
         self.consensus.read(|state| {
-            let peer = state.check_current(self.me, keeper.lease.session, std::slice::from_ref(&voters)).ok()?;
-            (voters.contains(&peer) || state.has_any_vote(peer)).then_some(peer)
+            state.check_current(self.me, keeper.lease.session, std::slice::from_ref(&voters)).ok()?;
+            state.voting_peer_of(self.me, &voters)
         })
     }
 }

@@ -14,9 +14,9 @@ pub(super) struct Published {
     pub(super) notes: Vec<Note>,
     /// Why a cluster change is pending. Set only on the leader.
     pub(super) waits: Option<String>,
-    /// In two-node mode, since when the peer has been due for fencing, and why the last attempt failed.
+    /// In two-node mode, since when the peer has been due for fencing, and a warning about it.
     pub(super) peer_overdue: Option<VoterTime>,
-    pub(super) takeover_failure: Option<String>,
+    pub(super) peer_warning: Option<String>,
 }
 
 /// A shared handle to the latest snapshot.

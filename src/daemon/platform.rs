@@ -27,7 +27,7 @@ use crate::engine::fence::call::FenceSaid;
 use crate::engine::output::quoted;
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
-use crate::engine::{Nonce, VoterTime, WallMillis};
+use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
 use crate::host::block;
 use crate::host::clock::{Clock, wall_now};
 use crate::host::containment::HostInspector;
@@ -292,6 +292,10 @@ impl Platform for HostPlatform {
 
     async fn answers(&self, address: SocketAddr) -> bool {
         presence::answers(address).await
+    }
+
+    async fn member_at(&self, address: SocketAddr) -> Option<(ClusterId, NodeId)> {
+        presence::member_at(address).await
     }
 
     async fn host_answers(&self, address: SocketAddr) -> bool {

@@ -254,6 +254,11 @@ impl ClusterId {
         // The result must differ from `self`. Flipping the same bit in two bytes preserves the fold.
         if other == self { ClusterId(other.0 ^ 0x0101) } else { other }
     }
+
+    /// Whether this cluster can have been forced standalone from `other`.
+    pub(crate) fn is_split_from(self, other: ClusterId) -> bool {
+        self != other && self.folded() == other.folded()
+    }
 }
 
 #[cfg(test)]

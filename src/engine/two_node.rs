@@ -65,6 +65,11 @@ impl State {
         self.raft_voters.contains(&node) || self.lease_sets.values().any(|set| set.contains(&node))
     }
 
+    /// The peer, if quorum depends on it. `raft_voters` can be newer than the state.
+    pub(crate) fn voting_peer_of(&self, node: NodeId, raft_voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+        self.peer_of(node).filter(|peer| raft_voters.contains(peer) || self.has_any_vote(*peer))
+    }
+
     /// Whether the node is in the newest lease set.
     pub(crate) fn grants_leases(&self, node: NodeId) -> bool {
         self.lease_sets.last_key_value().is_some_and(|(_, set)| set.contains(&node))

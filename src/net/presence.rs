@@ -7,7 +7,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::identity::Subject;
 use super::tls;
+use crate::engine::{ClusterId, NodeId};
 
 /// The timeout for the connection, and again for the handshake.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -17,6 +19,16 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 pub async fn answers(address: SocketAddr) -> bool {
     let Ok(Ok(stream)) = timeout(ANSWER_WITHIN, TcpStream::connect(address)).await else { return false };
     !timeout(ANSWER_WITHIN, tls::is_in_no_cluster(stream)).await.unwrap_or(false)
+}
+
+/// The member that the server's certificate names, whichever cluster has issued it.
+pub(crate) async fn member_at(address: SocketAddr) -> Option<(ClusterId, NodeId)> {
+    let stream = timeout(ANSWER_WITHIN, TcpStream::connect(address)).await.ok()?.ok()?;
+    let bearer = timeout(ANSWER_WITHIN, tls::claimed_identity(stream)).await.ok()??;
+    match bearer.subject {
+        Subject::Node(node) => Some((bearer.cluster, node)),
+        Subject::Client(_) => None,
+    }
 }
 
 #[cfg(test)]

@@ -97,6 +97,21 @@ impl RaftStatus {
         }
     }
 
+    /// Whether this node has had contact with a leader within that time. A leader needs contact with a majority.
+    pub(crate) fn has_leader_contact(&self, within: Duration) -> bool {
+        let heard = if self.role == Role::Leader { self.majority_heard } else { self.leader_heard };
+        heard.is_some_and(|ago| ago.duration() < within)
+    }
+
+    /// Whether `node` has been in contact within that time, as this node's leader or follower.
+    pub(crate) fn has_heard(&self, node: NodeId, within: Duration) -> bool {
+        let heard = match self.leader {
+            Some((leader, _)) if leader == node => self.leader_heard,
+            Some(_) | None => self.peers.get(&node).and_then(|progress| progress.heard),
+        };
+        heard.is_some_and(|ago| ago.duration() < within)
+    }
+
     /// Whether this node believes itself to be the leader.
     pub fn is_leader(&self) -> bool {
         self.role == Role::Leader

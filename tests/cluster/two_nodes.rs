@@ -111,6 +111,36 @@ fn a_node_that_shuts_down_gives_up_its_vote_and_regains_it() {
 }
 
 #[lab]
+fn the_only_voter_runs_nothing_beside_a_peer_that_was_forced_standalone() {
+    let Some(bench) = pair(&["n1", "n2"]) else { return };
+    bench.ctl("n2", &["node", "leave"]);
+    bench.lab.power_off("n1").unwrap();
+    bench.until("n2 is standalone", || run(&bench, "n2", "raft force-standalone --yes-i-know test").0 == 0);
+    for line in ["fence confirm n1 --yes-i-know n1", "fence confirm --unlisted --yes-i-know test"] {
+        expect(run(&bench, "n2", line), 0, "confirmed");
+    }
+    let watch = bench.watch();
+    bench.answered_by(&watch, Moment::now(), "n2");
+    bench.lab.power_on("n1").unwrap();
+    until_status(&bench, "n1", "n2 was forced standalone");
+    until_status(&bench, "n1", "failing over");
+    bench.no_double_activity(watch);
+
+    // A node that finds its peer only after it has started the package stops it.
+    let runs_on_n1 = || bench.lab.processes("n1").unwrap().iter().any(|it| it.role() == Some("demo-program"));
+    bench.lab.power_off("n1").unwrap();
+    bench.lab.cut("n2", Direction::Both).unwrap();
+    bench.lab.power_on("n1").unwrap();
+    bench.until("n1 runs the package", runs_on_n1);
+    bench.lab.heal("n2").unwrap();
+    bench.until("n1 stops the package", || !runs_on_n1());
+
+    bench.lab.power_off("n2").unwrap();
+    bench.ctl("n1", &["cluster", "remove", "n2"]);
+    bench.until("n1 runs the package again", runs_on_n1);
+}
+
+#[lab]
 fn a_confirmation_takes_over_only_from_a_silent_peer_and_only_on_a_current_node() {
     let Some(bench) = pair(&["n1", "n2"]) else { return };
     let token = bench.token();

@@ -11,6 +11,7 @@ use pkgctl::lab::{LabNode, SharedDisk};
 use serde_json::Value;
 
 use super::bench::{Bench, PATIENCE, PKGCTL};
+use super::two_nodes::{until_both_vote, until_status};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -107,6 +108,24 @@ fn upgrading_a_busy_owners_agent_and_keeper_interrupts_nothing() {
     });
     bench.ctl("n2", &["move", "testpkg1", "--to", "n1"]);
     assert_eq!(bench.owner(), "n1");
+}
+
+#[lab]
+fn an_upgrade_in_two_node_mode_interrupts_nothing_and_keeps_the_mode() {
+    let Some(bench) = Bench::founded_with(&["n1", "n2"], "vm", agent_from_disk) else { return };
+    bench.join("n2");
+    bench.run_package(&["n1", "n2"]);
+    until_both_vote(&bench);
+    bench.ctl("n1", &["cluster", "two-node", "on"]);
+    let (program, watch) = (next_program(&bench), bench.watch());
+    for node in ["n2", "n1"] {
+        upgrade(&bench, node, &program, &next_version());
+        until_both_vote(&bench);
+    }
+    bench.lab.power_off("n2").unwrap();
+    until_status(&bench, "n1", "voters down: n2. This node keeps its lease");
+    bench.ctl("n1", &["fence", "confirm", "n2"]);
+    bench.assert_no_failed_probes(watch);
 }
 
 /// The daemon keeps writing to its original standard output, so a pipe without a reader would kill it.

@@ -21,22 +21,19 @@ pub(super) fn tolerates_failure(state: &State, raft: &RaftStatus, up: &BTreeSet<
 
 /// Whether the peer's agent has taken part in Raft within a lease duration.
 fn is_in_contact(state: &State, raft: &RaftStatus, peer: NodeId) -> bool {
-    let heard = match raft.leader {
-        Some((leader, _)) if leader == peer => raft.leader_heard,
-        Some(_) | None => raft.peers.get(&peer).and_then(|progress| progress.heard),
-    };
-    heard.zip(state.cluster.as_ref()).is_some_and(|(ago, cluster)| ago < cluster.profile.ttl())
+    state.cluster.as_ref().is_some_and(|cluster| raft.has_heard(peer, cluster.profile.ttl().duration()))
 }
 
 /// Replaces the warnings about voters.
 pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: NodeId) -> Vec<String> {
     let (me, name) = (local.node, state.name_of(peer));
     let is_peer_up = state.present(&local.silent).contains(&peer) && is_in_contact(state, raft, peer);
-    let peer_votes = raft.voters.contains(&peer) || state.has_any_vote(peer);
+    let peer_votes = state.voting_peer_of(me, &raft.voters).is_some();
     let first = match (is_peer_up, peer_votes) {
         (true, true) if state.has_any_vote(me) => manual_takeover(state),
         (true, true) => Some(format!("two-node mode: this node has no vote, and cannot take over if {name} fails")),
         (true, false) => Some(format!("two-node mode: {name} has no vote, and cannot take over if this node fails")),
+        (false, false) if !local.lease.is_live() => Some(format!("two-node mode: {name} is absent")),
         (false, false) => Some(format!(
             "two-node mode: {name} is absent, and this node continues alone, without failover. {name} rejoins \
              automatically when it starts"

@@ -98,8 +98,7 @@ async fn test_devices<D: Backend>(backend: &D) -> Result<(), Rejected> {
 /// The peer, if quorum depends on it. Its fencing can then not be recorded in the usual way.
 pub(super) fn voting_peer<D: Backend>(backend: &D) -> Option<NodeId> {
     let raft = backend.raft();
-    backend
-        .read(|state| state.peer_of(raft.node).filter(|peer| raft.voters.contains(peer) || state.has_any_vote(*peer)))
+    backend.read(|state| state.voting_peer_of(raft.node, &raft.voters))
 }
 
 pub(super) async fn take_over<D: Backend>(

@@ -32,10 +32,10 @@ use crate::raft::{PeerCall, Peers};
 /// Timeout for probing another voter.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
+const PAIR_RISK: &str = "in two-node mode, the other node may have quorum on its own, and then starts every package if it \
+     boots and cannot reach this node's agent. Boot it only while it is disconnected from all networks and shared \
+     storage, and run `pkgctl cluster leave` on it before you reconnect it";
 /// The error for a second request.
-const PAIR_RISK: &str = "in two-node mode, the other node may have quorum on its own, and then starts every package when it \
-     boots. Boot it only while it is disconnected from all networks and shared storage, and run `pkgctl cluster leave` \
-     on it before you reconnect it";
 const ALREADY_LEAVING: &str = "this node is already leaving the cluster; nothing was changed by this command";
 
 /// Why the member must shut down and restart.

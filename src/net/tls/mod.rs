@@ -226,6 +226,13 @@ pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
     matches!(why, Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)))
 }
 
+/// The identity in a server's certificate, without verifying its issuer.
+pub(super) async fn claimed_identity(stream: TcpStream) -> Option<Bearer> {
+    let config = anonymous_client(verifier::MemberVerifier::any_server(), Service::Join, None).ok()?;
+    let stream = connect(&config, Service::Join, stream).await.ok()?;
+    Bearer::of(stream.get_ref().1.peer_certificates()?.first()?).ok()
+}
+
 /// A client configuration without a client certificate.
 fn anonymous_client(
     verifier: verifier::MemberVerifier,
