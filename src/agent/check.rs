@@ -34,10 +34,12 @@ pub(super) async fn routine_finding<P: Platform>(
     let Some(check) = &target.resource.check else { return Finding::Well };
     let needs = match (&check.question, target.resource.kind.hold()) {
         (Question::Request(request), _) => request.needs(),
-        (Question::Command(_) | Question::Own, Hold::Program(_) | Hold::Verbs(_)) => {
+        (Question::Command(_) | Question::HostCommand(_) | Question::Own, Hold::Program(_) | Hold::Verbs(_)) => {
             target.resource.kind.spec().needs().into_iter().map(|(_, thing)| thing).collect()
         }
-        (Question::Command(_) | Question::Own | Question::Tcp(_) | Question::Http(_), _) => Vec::new(),
+        (Question::Command(_) | Question::HostCommand(_) | Question::Own | Question::Tcp(_) | Question::Http(_), _) => {
+            Vec::new()
+        }
     };
     for thing in needs {
         if let Thing::Secret(path) | Thing::Certificates(path) = thing
@@ -68,7 +70,8 @@ pub(super) async fn finding<P: Platform>(
         return Finding::Well;
     }
     // A program adopted from an agent of 0.2.0 has no saved credentials. A failed lookup says nothing about its health.
-    if let (Question::Command(_), Hold::Program(program)) = (&check.question, target.resource.kind.hold())
+    if let (Question::Command(_) | Question::HostCommand(_), Hold::Program(program)) =
+        (&check.question, target.resource.kind.hold())
         && let Some(user) = program.user.as_deref().filter(|user| keeper_host.platform.credentials(user).is_err())
         && let Err(why) = keeper_host.platform.resolve_user(user, check.timeout.duration()).await
     {

@@ -159,6 +159,8 @@ pub(super) struct EventLoop<P: Platform> {
     pub(super) units: Option<BTreeSet<String>>,
     /// The log index at which `units` was last found to be up to date.
     pub(super) units_checked_at: Option<LogIndex>,
+    /// The log index at which no package had hooks.
+    pub(super) without_hooks_at: Option<LogIndex>,
     /// When to check the units again even if the state has not changed.
     pub(super) units_due: Option<VoterTime>,
     /// The log index at which all every-node conditions were found in the log. Cleared when a condition may have
@@ -245,6 +247,7 @@ impl<P: Platform> EventLoop<P> {
             keeper: None,
             units: None,
             units_checked_at: None,
+            without_hooks_at: None,
             units_due: None,
             conditions_checked_at: None,
             duties_computed_for: None,
@@ -372,6 +375,7 @@ impl<P: Platform> EventLoop<P> {
         self.watch_peer(now);
         if self.current {
             self.bind_units();
+            self.announce_roles();
             self.run_packages(now);
             self.monitor_replicas();
             self.check_readiness(now);

@@ -35,7 +35,7 @@ impl<P: Platform> KeeperHost<P> {
         let Some(inspector) = self.inspector_for(target) else { return resource::start(self, target).await };
         let (instances, place, asked) = (inspector.instances(), target.place(), self.platform.now());
         let must_be_contained = consensus.read(|state| state.requires_containment(&target.package, &target.resource));
-        self.finish_previous(inspector, &place).await?;
+        self.finish_previous(inspector, target).await?;
         if must_be_contained && service_unit(&target.resource).is_some() {
             verify_standbys::<P>(consensus, target).await?;
         }
@@ -49,7 +49,10 @@ impl<P: Platform> KeeperHost<P> {
         let new = Instance::new(place.clone(), target.node.clone(), target.resource.clone(), must_be_contained);
         let new = Instance { began_us: Some(inspector.now_us()), ..new };
         instances.with(|all| all.entry(place.clone()).or_insert(new).operation = Some(Verb::Start));
-        let result = self.start_recovering(inspector, target, asked).await;
+        let result = match target.resource.kind.hooks() {
+            Some(_) => self.announce_owner(inspector, target).await,
+            None => self.start_recovering(inspector, target, asked).await,
+        };
         let problem = instances.update(&place, |instance| {
             instance.operation.take_if(|verb| *verb == Verb::Start);
             instance.started_us = instance.started_us.or(result.is_ok().then(|| inspector.now_us()));
@@ -105,6 +108,11 @@ impl<P: Platform> KeeperHost<P> {
         let Some(inspector) = self.inspector_for(target) else { return resource::stop(self, target).await };
         let (instances, place) = (inspector.instances(), target.place());
         let _exclusive = instances.cleanup_lock(&place.package).lock_owned().await;
+        if target.resource.kind.hooks().is_some() {
+            // The instance remains until the release, so that the next role's hooks run after the addresses are gone.
+            instances.update(&place, |instance| instance.operation = None);
+            return resource::stop(self, target).await;
+        }
         let instance = instances.update(&place, |instance| {
             (instance.operation, instance.resource.stop_timeout) = (Some(Verb::Stop), target.resource.stop_timeout);
             instance.clone()
@@ -145,8 +153,12 @@ impl<P: Platform> KeeperHost<P> {
     }
 
     /// Cleans up before a start. A program that escaped and then exited fails here, because a restart would repeat that.
-    async fn finish_previous(&self, inspector: &dyn Inspector, place: &Place) -> Result<(), Trouble> {
-        let is_previous = |other: &Place| other.resource == place.resource || other.token != place.token;
+    async fn finish_previous(&self, inspector: &dyn Inspector, target: &Target) -> Result<(), Trouble> {
+        let place = &target.place();
+        // A restart in place does not change the node's role.
+        let has_hooks = target.resource.kind.hooks().is_some();
+        let is_previous =
+            |other: &Place| (other.resource == place.resource && !has_hooks) || other.token != place.token;
         let finished = self.finish(inspector, &place.package, is_previous).await?;
         let rejected = finished.iter().find(|old| old.place == *place && old.is_on_probation(inspector.now_us()));
         rejected.and_then(Instance::escape).map_or(Ok(()), |why| Err(Trouble::Failed(why)))
@@ -168,6 +180,14 @@ impl<P: Platform> KeeperHost<P> {
         let mut failure = None;
         for instance in idle {
             if inspector.is_leash_open(&instance).await {
+                continue;
+            }
+            if instance.resource.kind.hooks().is_some() {
+                if instance.leash.is_some() {
+                    self.announce_former_owner(&instance).await;
+                }
+                instances.with(|all| all.remove(&instance.place));
+                inspector.save();
                 continue;
             }
             let instance = if instance.is_verified() { instance } else { reinspect(inspector, instance).await.0 };

@@ -15,6 +15,7 @@
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `replica`: starts and stops replicated resources. `replication`: keeps their in-sync sets current.
+//! - `hooks`: commands for changes of this node's role in a package.
 //! - `readiness`: periodic checks that this node could start its packages.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands. `log`: package logs with secrets masked.
@@ -39,6 +40,7 @@ mod examine;
 mod fence_probes;
 mod fencing;
 mod handovers;
+mod hooks;
 mod in_flight;
 mod isolation;
 mod keep_running;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::channel::oneshot;
 
+use super::hooks::Roles;
 use super::platform::Platform;
 use super::secrets::Secrets;
 use crate::engine::VoterTime;
@@ -19,6 +20,7 @@ use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Troub
 #[derive(Clone, Default)]
 pub(super) struct Ops {
     inner: Arc<Mutex<OpsState>>,
+    pub(super) roles: Roles,
 }
 
 #[derive(Default)]
@@ -227,6 +229,11 @@ impl<P: Platform> Host for KeeperHost<P> {
             Some(result) => result,
             None => self.run(place, command, within).await,
         }
+    }
+
+    async fn run_uncontained(&self, mut command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+        Secrets::resolve(&self.platform, &mut command, true).await?;
+        self.platform.run_uncontained(&command, within.duration()).await
     }
 
     async fn ask(&self, question: Question, within: Millis) -> Result<(), String> {

@@ -176,6 +176,15 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { None }
     }
 
+    /// Runs a command on the host and leaves its children running. After `within`, it is killed if `ends_whole` is set.
+    fn run_uncontained(
+        &self,
+        _command: &ProgramSpec,
+        _within: Duration,
+    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
+        async { Err(Trouble::Failed("commands on the host are not supported".to_owned())) }
+    }
+
     /// The program and the socket of a package's replica controller.
     fn replica_paths(&self, package: &PackageName) -> (String, String) {
         ("pkgctl".to_owned(), package.to_string())

@@ -17,7 +17,7 @@ use crate::engine::supervisor::{
 };
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::keeper_protocol::STEERS;
-use crate::keeper_protocol::{Exit, RUNS_COMMANDS, RunningKind, ToKeeper};
+use crate::keeper_protocol::{Exit, PAIRS, RUNS_COMMANDS, RunningKind, ToKeeper};
 use crate::package::kind::{Hold, Steering};
 use crate::package::{Millis, On, PackageName, ResourceName, uuid};
 use crate::raft::ProposeError;
@@ -312,10 +312,14 @@ impl<P: Platform> EventLoop<P> {
         let Action::Start { resource, .. } = action else { return None };
         let is_new_mount = matches!(resource.kind.hold(), Hold::Mount(mount) if mount.is_bind() || mount.is_network());
         let is_recent = is_new_mount || resource.has_address_options() || resource.kind.spec().steering().is_some();
-        let keeper =
-            self.keeper.as_ref().filter(|keeper| keeper.version < if is_recent { STEERS } else { RUNS_COMMANDS })?;
+        let needed = match is_recent {
+            _ if resource.kind.forces_unmount() => PAIRS,
+            true => STEERS,
+            false => RUNS_COMMANDS,
+        };
+        let keeper = self.keeper.as_ref().filter(|keeper| keeper.version < needed)?;
         let is_newer = match resource.kind.hold() {
-            _ if is_recent => true,
+            _ if needed > RUNS_COMMANDS => true,
             Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) | Hold::Replica(_) => true,
             Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) | Hold::Mount(_) => part.on == On::EveryNode,
         };

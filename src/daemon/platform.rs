@@ -39,7 +39,7 @@ use crate::host::replica;
 use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
-use crate::host::{neighbour, ping};
+use crate::host::{neighbour, ping, uncontained};
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::kind::ContainerResource;
@@ -171,7 +171,7 @@ impl Platform for HostPlatform {
                 }
                 health::request(&check, &files, within).await
             }
-            Question::Command(_) | Question::Own => Ok(()),
+            Question::Command(_) | Question::HostCommand(_) | Question::Own => Ok(()),
         }
     }
 
@@ -219,6 +219,10 @@ impl Platform for HostPlatform {
             FenceSaid::Absent => Err(Trouble::Failed("no such file".to_owned())),
             FenceSaid::Failed { why } => Err(Trouble::Failed(why)),
         })
+    }
+
+    async fn run_uncontained(&self, command: &ProgramSpec, within: Duration) -> Result<Ran, Trouble> {
+        uncontained::run(command, within).await
     }
 
     fn replica_paths(&self, package: &PackageName) -> (String, String) {

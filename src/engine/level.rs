@@ -111,6 +111,9 @@ fn resource_level(resource: &Resource) -> Level {
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
         || resource.kind.is_persistent()
         || resource.kind.disables_tickles()
+        || resource.kind.forces_unmount()
+        || resource.kind.hooks().is_some()
+        || resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::HostCommand(_)))
         || resource.kind.verification().is_some()
     {
         return Level::FOURTH;

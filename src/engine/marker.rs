@@ -20,6 +20,8 @@ pub(crate) enum Marker {
     PlannedRestart,
     /// In the reason of a `defined` event: the package existed before.
     Redefined,
+    /// In a resource's detail: one of the owner's hooks failed or did not finish in time. The cause follows.
+    HookFailed,
 }
 
 impl Marker {
@@ -30,6 +32,7 @@ impl Marker {
             Self::ProviderUnanswered => "cannot query the provider",
             Self::PingUnanswered => "does not answer pings",
             Self::PlannedRestart => "a planned restart is in progress",
+            Self::HookFailed => "a hook has not succeeded: ",
             Self::Redefined => "the definition replaces revision",
         }
     }
@@ -38,9 +41,11 @@ impl Marker {
     pub(crate) fn marks(self, text: &str) -> bool {
         match self {
             Self::PingUnanswered | Self::PlannedRestart => text == self.text(),
-            Self::ForcedStop | Self::ProviderUnconfirmed | Self::ProviderUnanswered | Self::Redefined => {
-                text.starts_with(self.text())
-            }
+            Self::ForcedStop
+            | Self::ProviderUnconfirmed
+            | Self::ProviderUnanswered
+            | Self::Redefined
+            | Self::HookFailed => text.starts_with(self.text()),
         }
     }
 }

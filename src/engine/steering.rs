@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::state::PackageEntry;
-use super::{SessionId, State, VoterTime};
+use super::{Level, SessionId, State, VoterTime};
 use crate::engine::backoff::Backoff;
 use crate::engine::marker::Marker;
 use crate::package::{Finding, Package, PackageName};
@@ -30,10 +30,13 @@ pub(crate) fn route_metric(state: &State, package: &PackageName) -> u32 {
 }
 
 /// Routes that cover a member. The guard drops their traffic when the lease expires, so the node could never get another.
+///
+/// A default route is harmless: with its high metric, it displaces none of the routes over which the members communicate.
 pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<Finding> {
     let mut findings = Vec::new();
     for resource in &package.resources {
-        for route in resource.kind.ip_options().into_iter().flat_map(|options| &options.routes) {
+        let routes = resource.kind.ip_options().into_iter().flat_map(|options| &options.routes);
+        for route in routes.filter(|route| route.to.prefix_len() > 0 || state.level < Level::FOURTH) {
             let covered = state.nodes.values().find(|node| {
                 std::iter::once(&node.address).chain(&node.links).any(|address| route.to.contains(&address.ip()))
             });

@@ -72,7 +72,7 @@ pub async fn run_fed(
 }
 
 /// A child that starts after the timeout gets no input and is killed when it is dropped.
-async fn spawn(program: &str, mut command: Command) -> std::io::Result<Child> {
+pub(super) async fn spawn(program: &str, mut command: Command) -> std::io::Result<Child> {
     let runtime = tokio::runtime::Handle::current();
     let spawned = blocking::run(format!("exec {program}"), move || {
         let _context = runtime.enter();

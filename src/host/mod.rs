@@ -21,7 +21,7 @@
 //! - [`pr`]: persistent reservations on block devices.
 //! - [`pressure`]: pressure stall information for CPU, I/O and memory.
 //! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
-//! - [`fence_agent`]: runs fence agents with time and output limits.
+//! - [`fence_agent`]: runs fence agents with time and output limits. `uncontained`: runs hooks and `on_host` checks.
 //! - `health_port`, `leased_route`: the processes that advertise an owner to load balancers and routers.
 //! - [`watchdog`]: the watchdog device.
 //! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
@@ -63,6 +63,7 @@ pub mod systemd;
 pub mod tap;
 pub(crate) mod tickle;
 pub mod timed;
+pub(crate) mod uncontained;
 pub mod units;
 pub mod users;
 pub(crate) mod uuid;

@@ -36,7 +36,7 @@ pub(crate) const EXTENDS_LEASES: u32 = 4;
 /// The first version in which a keeper supports address options, health ports, announced routes, bind and network
 /// mounts, and the profile `fastest`.
 pub(crate) const STEERS: u32 = 5;
-/// The first version that supports two-node mode.
+/// The first version that supports two-node mode and `force_unmount`.
 pub(crate) const PAIRS: u32 = 6;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;

@@ -34,6 +34,12 @@ pub static FIELDS: &[Field] = &[
         "passes on exit code 0; runs with a `program` resource's user and environment, and as root for other kinds",
     ),
     Field::new(
+        "on_host",
+        "true or false",
+        "`false`",
+        "run `command` [outside the resource's namespace](#commands-on-the-host)",
+    ),
+    Field::new(
         "status",
         "code, range or list",
         "`200`",
@@ -101,6 +107,8 @@ pub enum Question {
     Own,
     /// An HTTP check with TLS, headers, authentication, status ranges or body matching.
     Request(Box<HttpCheck>),
+    /// The command runs outside the leash, and must exit with 0.
+    HostCommand(Vec<String>),
 }
 
 impl Question {
@@ -110,7 +118,7 @@ impl Question {
             Self::Tcp(address) => Some(*address),
             Self::Http(page) => Some(page.address),
             Self::Request(request) => Some(request.address),
-            Self::Command(_) | Self::Own => None,
+            Self::Command(_) | Self::HostCommand(_) | Self::Own => None,
         }
     }
 
@@ -119,7 +127,7 @@ impl Question {
         match self {
             Self::Http(page) => http::mask_path(&mut page.path),
             Self::Request(request) => request.mask(),
-            Self::Command(command) => mask_arguments(command),
+            Self::Command(command) | Self::HostCommand(command) => mask_arguments(command),
             Self::Tcp(_) | Self::Own => {}
         }
     }
@@ -155,6 +163,10 @@ impl Check {
                 table.extend(request.values().into_iter().map(|(key, value)| (key.to_owned(), value)));
             }
             Question::Command(command) => drop(table.insert("command".into(), command.clone().into())),
+            Question::HostCommand(command) => {
+                table.insert("command".into(), command.clone().into());
+                table.insert("on_host".into(), true.into());
+            }
             Question::Own => {}
         }
         table.insert("every".into(), self.every.to_string().into());
@@ -200,6 +212,9 @@ pub fn read(resource: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> O
 fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Option<Question> {
     let http_keys: Vec<_> = read_http::KEYS.into_iter().filter_map(|key| Some((key, keys.get(key)?))).collect();
     let asked: Vec<&str> = ["tcp", "http", "command"].into_iter().filter(|key| keys.get(key).is_some()).collect();
+    if let Some(value) = keys.get("on_host").filter(|_| !asked.contains(&"command")) {
+        report.add(value.span(), "'on_host' applies only to command checks", "remove it");
+    }
     if asked.is_empty() && schema.asks_itself && http_keys.is_empty() {
         return Some(Question::Own);
     }
@@ -236,6 +251,7 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
             );
             None
         }
+        _ if keys.truth("on_host", false, report) => program::command(keys, report).map(Question::HostCommand),
         _ => program::command(keys, report).map(Question::Command),
     }
 }
@@ -285,6 +301,7 @@ mod tests {
             "{ http = \"http://localhost\", headers = { A = \"b\", C = { file = \"/d\" } }, username = \"u\" }",
             "{ http = \"http://[fe80::1%2]:80/a/../b\" }",
             "{ command = [\"/usr/bin/pg_isready\", \"-q\"] }",
+            "{ command = ['/usr/bin/pgrep', 'nginx'], on_host = true }",
         ] {
             let package = read(check);
             assert!(package.resources[0].check.is_some());
@@ -314,6 +331,7 @@ mod tests {
     fn an_invalid_check_is_reported_with_a_remedy() {
         for (check, words) in [
             ("\"tcp\"", "must be a table"),
+            ("{ tcp = '127.0.0.1:1', on_host = true }", "only to command checks"),
             ("{ every = \"1s\" }", "has no method"),
             ("{ tcp = \"127.0.0.1:1\", command = [\"/x\"] }", "more than one method"),
             ("{ tcp = \"db.example:5432\" }", "host names are not supported"),

@@ -37,6 +37,7 @@ pub use kind::{
 pub use name::{BadName, ClusterName, NodeName, PackageName, ResourceName};
 pub use need::{Advice, Examination, Finding, Need, Thing, needs};
 pub use parse::parse;
+pub(crate) use problem::shell_quoted;
 pub use problem::{Problem, Problems};
 pub use text::{check, diff, restart_needed, to_toml};
 pub use units::Millis;

@@ -154,7 +154,10 @@ pub fn needs(package: &Package) -> Vec<Need> {
     let mut found = Vec::new();
     for (at, resource) in package.resources.iter().enumerate() {
         let mut things = resource.kind.spec().needs();
-        if let Some(Question::Command(command)) = resource.check.as_ref().map(|check| &check.question) {
+        things.extend(resource.kind.hook_needs(&package.nodes));
+        if let Some(Question::Command(command) | Question::HostCommand(command)) =
+            resource.check.as_ref().map(|check| &check.question)
+        {
             things.extend(command.first().map(|program| ("check", Thing::Executable(program.clone()))));
         }
         if let Some(Question::Request(request)) = resource.check.as_ref().map(|check| &check.question) {

@@ -1,6 +1,6 @@
 //! Runs a resource's health check. The supervisor decides how to react to the result.
 //!
-//! Check commands run in the program's leash, so they share its namespaces and die with it.
+//! Check commands run in the program's leash, so they share its namespaces and die with it, unless they set `on_host`.
 
 use super::{Host, ProgramSpec, Target, Trouble, program, verbs};
 use crate::package::kind::{Hold, Verb};
@@ -34,7 +34,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
         (Question::Own, Hold::Verbs(verbs)) => return verbs::ask(host, target, verbs, check.timeout).await,
         (Question::Own, Hold::Unit(service)) => return Ok(host.unit_ask(service.unit.clone(), check.timeout).await?),
         (Question::Own, _) => return Ok(()),
-        (Question::Command(command), _) => command,
+        (Question::Command(command) | Question::HostCommand(command), _) => command,
     };
     let spec = match hold {
         Hold::Program(settings) => {
@@ -49,6 +49,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
     let spec = ProgramSpec { ends_whole: true, ..spec };
     let name = command.first().map_or("", String::as_str);
     let ran = match hold.unit() {
+        _ if matches!(check.question, Question::HostCommand(_)) => host.run_uncontained(spec, check.timeout).await,
         Some(_) => host.run_beside_unit(target.place(), spec, check.timeout).await,
         None => host.run(target.place(), spec, check.timeout).await,
     };

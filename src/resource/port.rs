@@ -54,6 +54,8 @@ pub enum Storage {
     Lun(LunResource),
     VolumeGroup(VolumeGroupResource),
     Filesystem(FilesystemResource),
+    /// A filesystem with `force_unmount`.
+    ForcedFilesystem(FilesystemResource),
 }
 
 /// How far the takeover of an address proceeds before the keeper responds.
@@ -167,6 +169,15 @@ pub trait Host: Clone + Send + Sync + 'static {
         within: Millis,
     ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
         self.run(place, command, within)
+    }
+
+    /// Runs a command on the host and leaves its children running. After `within`, it is killed if `ends_whole` is set.
+    fn run_uncontained(
+        &self,
+        _command: ProgramSpec,
+        _within: Millis,
+    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
+        async { Err(Trouble::Failed("commands on the host are not supported".to_owned())) }
     }
 
     /// Runs a TCP or HTTP health check from this node. The error describes what was observed.

@@ -44,7 +44,7 @@ pub fn spec<H: Host>(
 }
 
 /// Builds a command that runs as root with only the standard environment.
-pub(super) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) -> ProgramSpec {
+pub(crate) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) -> ProgramSpec {
     ProgramSpec {
         command,
         credentials: None,

@@ -62,6 +62,16 @@ fn an_address_brings_its_label_and_routes_to_the_interface_on_its_subnet() {
     bench.ctl("n3", &["move", "testpkg1", "n2"]);
     assert_eq!((has_all("n1"), has_all("n2")), ([false; 3], [true; 3]));
     assert!(!output(&bench, "n1", "ip -6 route").unwrap().contains("fd00:20::"));
+
+    // A default route covers the members too, but their traffic does not use it.
+    std::fs::write(&file, definition("0.0.0.0/0")).unwrap();
+    bench.ctl("n3", &["apply", file.to_str().unwrap(), "--restart"]);
+    let uses_floating =
+        |to: &str| output(&bench, "n2", &format!("ip route get {to}")).unwrap().contains(&format!("src {floating} "));
+    assert!(uses_floating("10.99.0.1") && !uses_floating(&bench.lab.address("n1").to_string()));
+    on(&bench, "n1", &format!("ip route add default via {}", floating_address(98)));
+    let (_, said) = bench.try_ctl("n3", &["check", "testpkg1"]);
+    assert!(said.contains(&format!("its own default route, from {}", bench.lab.address("n1"))), "{said}");
 }
 
 #[lab]

@@ -18,6 +18,7 @@ use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Statu
 use crate::engine::dependencies::lack;
 use crate::engine::lease::majority;
 use crate::engine::maintenance::Directive;
+use crate::engine::marker::Marker;
 use crate::engine::notice::Lost;
 use crate::engine::placement::{Barred, place};
 use crate::engine::planner::Note;
@@ -351,6 +352,16 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
     })
 }
 
+fn hook_warnings(state: &ClusterState) -> impl Iterator<Item = String> {
+    state.packages.iter().filter(|(_, entry)| entry.owner.is_some()).filter_map(|(name, entry)| {
+        let failed = entry.report.as_ref()?.resources.iter().find(|it| Marker::HookFailed.marks(&it.detail))?;
+        Some(format!(
+            "'{name}': {}; check the service on the owner, or retry with `pkgctl restart {name}`",
+            failed.detail
+        ))
+    })
+}
+
 fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
     let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
     all.extend(standalone_warning(state));
@@ -360,6 +371,7 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
         None => tolerance_warnings(state, local, answering),
     });
     all.extend(watchdog_warnings(state, local));
+    all.extend(hook_warnings(state));
     all.extend(state.told.iter().filter_map(|(target, delivery)| {
         let Lost { count, why, .. } = delivery.lost.as_ref()?;
         let notices = if *count == 1 { "a notification".to_owned() } else { format!("{count} notifications") };

@@ -127,6 +127,11 @@ fn why_not_here(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeNa
     if entry.owner.as_ref().is_some_and(|owner| owner.node == node) {
         return None;
     }
+    why_stopped(state, node, entry, name)
+}
+
+/// The operator's action that keeps `node` from being a standby.
+pub(crate) fn why_stopped(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeName) -> Option<String> {
     match entry.desired {
         // A replica that outlasts the primary stays in sync, so that either can start next time.
         Desired::Halted if entry.owner.is_some() && entry.definition.replicated().is_some() => {}

@@ -11,7 +11,7 @@ use crate::engine::backoff::Backoff;
 use crate::engine::marker::Marker;
 use crate::engine::{Token, VoterTime};
 use crate::package::kind::Hold;
-use crate::package::{Millis, ResourceName};
+use crate::package::{Millis, Question, ResourceName};
 
 /// The initial retry interval until the first check passes. It doubles, up to the check's own interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -216,7 +216,10 @@ impl Supervisor {
             }
             (Finding::Well, false) => slot.health.failed = 0,
             (Finding::Ill { why } | Finding::Gone { why }, true) => {
-                let backoff = Backoff { first: FIRST_PAUSE, max: check.every.duration() };
+                // A command on the host may restart the service each time that it fails.
+                let is_on_host = matches!(check.question, Question::HostCommand(_));
+                let first = if is_on_host { check.every.duration() } else { FIRST_PAUSE };
+                let backoff = Backoff { first, max: check.every.duration() };
                 slot.health.next_at = Some(now + backoff.nth(slot.health.failed));
                 slot.health.failed += 1;
                 // Most services need a moment to become healthy, so only a longer wait is reported, once.

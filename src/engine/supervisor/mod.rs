@@ -29,6 +29,7 @@ mod steering;
 mod transitions;
 mod update;
 
+pub(crate) use self::duty::why_stopped;
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;
 pub use health::Finding;

@@ -7,6 +7,7 @@
 //! - `clients`: catches short-lived commands such as `systemctl start`. `writes`: open files on network filesystems.
 //! - `copies`: services that run without their package. `records`: instances saved for the next agent.
 //! - `preflight`: escapes that are visible before the first start. `at_jobs`: cleanup of queued jobs.
+//! - `host_commands`: mistakes in hooks and `on_host` checks.
 //!
 //! If `su` or `runuser` opens a login session for a server, a transient `pkgctl-session-*` unit keeps it open during a
 //! shutdown until the package has stopped.
@@ -17,6 +18,7 @@
 mod at_jobs;
 mod clients;
 mod copies;
+mod host_commands;
 mod members;
 pub(super) mod preflight;
 mod records;

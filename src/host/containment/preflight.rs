@@ -1,6 +1,6 @@
 //! Finds escapes that are visible in a definition or a unit file, so that `init` refuses them before anything starts.
 
-use super::query_systemd;
+use super::{host_commands, query_systemd};
 use crate::host::units::inspect;
 use crate::package::kind::Hold;
 use crate::package::{Advice, Examination, Finding, Package, Resource};
@@ -11,6 +11,7 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
     let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
     let mut all = Examination::default();
     for resource in &package.resources {
+        all.findings.extend(host_commands::refusal(package, resource).await);
         let hold = resource.kind.hold();
         if let Hold::Program(program) = hold {
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);

@@ -1,6 +1,6 @@
 //! Checks the requirements of addresses, health ports and announced routes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use ipnet::IpNet;
@@ -63,7 +63,19 @@ pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
             format!("the gateway {gateway} is on no network of this node, so adding the route will probably fail");
         Some(Finding::warning(resource.name.clone(), "routes", &what, "set 'via' to a router on the address's network"))
     };
-    package.resources.iter().filter_map(warning).collect()
+    package.resources.iter().filter_map(|resource| warning(resource).or_else(|| shadowed_default(resource))).collect()
+}
+
+/// Warns if the node's own default route takes precedence over the resource's.
+fn shadowed_default(resource: &Resource) -> Option<Finding> {
+    let address = resource.kind.hold().address()?.address;
+    let route = resource.kind.ip_options()?.routes.iter().find(|route| route.to.prefix_len() == 0)?;
+    // Connecting a UDP socket only looks up the route. These addresses are reserved for benchmarks.
+    let socket = UdpSocket::bind((route.to.addr(), 0)).ok()?;
+    socket.connect(if address.is_ipv4() { "198.19.255.254:9" } else { "[2001:2::1]:9" }).ok()?;
+    let source = socket.local_addr().ok().map(|local| local.ip()).filter(|source| *source != address)?;
+    let what = format!("this node has its own default route, from {source}, which takes precedence");
+    Some(Finding::warning(resource.name.clone(), "routes", &what, "replace it with routes to specific networks"))
 }
 
 /// Warns if a health port alone selects among services that run on every node.

@@ -94,6 +94,7 @@ impl Core {
     fn task(&self, place: &Place, storage: Storage) -> Result<Task, String> {
         match storage {
             Storage::Filesystem(filesystem) => Ok(Task::Filesystem(filesystem)),
+            Storage::ForcedFilesystem(filesystem) => Ok(Task::ForcedFilesystem(filesystem)),
             Storage::VolumeGroup(group) => Ok(Task::VolumeGroup(group)),
             Storage::Lun(lun) => {
                 let own =

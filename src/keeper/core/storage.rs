@@ -159,7 +159,8 @@ impl Storage {
     pub fn lapse(&mut self, place: &Place, why: &str, out: &mut Outbox) {
         self.stop_cause.get_or_insert(StopCause::Lapsed(why.to_owned()));
         // Killed programs cannot exit while their writes wait for an unreachable server.
-        let is_network = matches!(&self.task, Task::Filesystem(mount) if mount.is_network());
+        let is_network =
+            matches!(&self.task, Task::Filesystem(mount) | Task::ForcedFilesystem(mount) if mount.is_network());
         if is_network && !std::mem::replace(&mut self.is_aborted, true) {
             out.push(Effect::AbortStorage { place: place.clone(), task: self.task.clone() });
         }

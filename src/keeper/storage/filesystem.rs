@@ -196,7 +196,7 @@ fn unmount(directory: &str) -> Result<(), String> {
 }
 
 /// Whether a mount is of this device.
-fn is_of(mounted: &Mounted, device: &str) -> bool {
+pub(super) fn is_of(mounted: &Mounted, device: &str) -> bool {
     let path = Path::new(device);
     let same_node = || fs::canonicalize(path).is_ok_and(|node| node == Path::new(&mounted.source));
     mounted.source == device || block::number(path).is_ok_and(|number| number == mounted.device) || same_node()

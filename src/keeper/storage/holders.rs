@@ -1,4 +1,4 @@
-//! Finds the users of a busy filesystem or device, so that error messages can name them.
+//! Finds the users of a busy filesystem or device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::poll::{PollTimeout, poll};
+use nix::unistd::{Pid, getpid, getppid};
 
 use crate::host::block::{self, DeviceNumber};
 use crate::host::mounts::{self, Mounted};
@@ -75,6 +76,21 @@ pub fn of_mount(point: &str) -> Vec<String> {
     let files = swaps.lines().skip(1).filter_map(|line| line.split_whitespace().next());
     found.extend(files.filter(|file| Path::new(file).starts_with(point)).map(|file| format!("swap on {file}")));
     found
+}
+
+/// The processes that use a mount and may be terminated, with their names. Init, the keeper and this helper are exempt.
+pub(super) fn users_of(mount: &Mounted) -> BTreeMap<Pid, String> {
+    let own_namespace = fs::read_link("/proc/self/ns/mnt").ok();
+    // In a container, the same path can be another filesystem.
+    let sees_mount = |process: &Process| match process.mounts() {
+        Some(table) => mounts::covering(&table, &mount.point).is_some_and(|there| there.device == mount.device),
+        None => process.link("ns/mnt") == own_namespace,
+    };
+    processes()
+        .filter(|process| ![1, getppid().as_raw(), getpid().as_raw()].contains(&process.pid))
+        .filter(|process| process.uses(Path::new(&mount.point)).is_some() && sees_mount(process))
+        .map(|process| (Pid::from_raw(process.pid), process.name()))
+        .collect()
 }
 
 /// Describes the users of a device: mounts in any namespace, stacked devices, and processes that have it open.
@@ -177,6 +193,8 @@ impl Process {
             "has a file open there"
         } else if self.maps(point).unwrap_or(false) {
             "has a file there mapped into memory"
+        } else if self.has_socket_below(point) {
+            "has a socket there"
         } else {
             return None;
         };
@@ -190,6 +208,20 @@ impl Process {
             .lines()
             .filter_map(|line| line.find('/').map(|at| &line[at..]))
             .any(|p| Path::new(p).starts_with(point)))
+    }
+
+    /// A socket's descriptor shows only its inode number.
+    fn has_socket_below(&self, point: &Path) -> bool {
+        let inode = |link: PathBuf| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned());
+        let inodes: BTreeSet<String> = self.descriptors().filter_map(inode).collect();
+        if inodes.is_empty() {
+            return false;
+        }
+        let table = fs::read(format!("/proc/{}/net/unix", self.pid)).unwrap_or_default();
+        String::from_utf8_lossy(&table).lines().filter_map(|line| line.split_once(" /")).any(|(fields, path)| {
+            fields.rsplit(' ').next().is_some_and(|inode| inodes.contains(inode))
+                && Path::new("/").join(path).starts_with(point)
+        })
     }
 
     fn has_open(&self, node: &Path) -> Option<String> {
@@ -213,6 +245,8 @@ mod tests {
         child.wait().unwrap();
         let expected = format!("process {} (sleep) has its working directory there", child.id());
         assert!(found.contains(&expected), "{found:?}");
+        let _socket = std::os::unix::net::UnixListener::bind(path.join("s")).unwrap();
+        assert!(of_mount(path.to_str().unwrap()).iter().any(|user| user.contains("has a socket there")));
         let _open = fs::File::create(path.join("x")).unwrap();
         assert!(of_mount(path.to_str().unwrap()).iter().any(|who| who.contains("has a file open there")));
     }

@@ -9,7 +9,7 @@
 //! - [`lun`], [`volumes`], [`filesystem`], `bind`, `network`: the operations.
 //! - `tool`, [`lvm`]: running external programs, and parsing LVM's output.
 //! - [`paths`], [`mounted`]: monitoring of a LUN's paths and of mounts.
-//! - [`holders`]: the users of a busy device or mount.
+//! - [`holders`]: the users of a busy device or mount. `evict` terminates them.
 //! - [`claims`]: conflicts over devices and mount points.
 //! - [`record`]: lists the active storage for the next keeper to undo.
 //!
@@ -18,6 +18,7 @@
 mod bind;
 pub mod child;
 pub mod claims;
+mod evict;
 pub mod filesystem;
 pub mod holders;
 pub mod lun;
@@ -53,6 +54,8 @@ pub enum Task {
     VolumeGroup(VolumeGroupResource),
     /// A filesystem to mount or unmount.
     Filesystem(FilesystemResource),
+    /// A filesystem whose users are terminated if they prevent the unmount.
+    ForcedFilesystem(FilesystemResource),
 }
 
 impl Task {
@@ -62,6 +65,7 @@ impl Task {
             Task::Lun { lun, .. } => Storage::Lun(lun.clone()),
             Task::VolumeGroup(group) => Storage::VolumeGroup(group.clone()),
             Task::Filesystem(filesystem) => Storage::Filesystem(filesystem.clone()),
+            Task::ForcedFilesystem(filesystem) => Storage::ForcedFilesystem(filesystem.clone()),
         }
     }
 
@@ -70,7 +74,7 @@ impl Task {
         match self {
             Task::Lun { lun, .. } => &lun.device,
             Task::VolumeGroup(group) => &group.group,
-            Task::Filesystem(filesystem) => &filesystem.device,
+            Task::Filesystem(filesystem) | Task::ForcedFilesystem(filesystem) => &filesystem.device,
         }
     }
 
@@ -78,7 +82,7 @@ impl Task {
     pub fn mount(&self) -> Option<&str> {
         match self {
             Task::Lun { .. } | Task::VolumeGroup(_) => None,
-            Task::Filesystem(filesystem) => Some(&filesystem.mount),
+            Task::Filesystem(filesystem) | Task::ForcedFilesystem(filesystem) => Some(&filesystem.mount),
         }
     }
 
@@ -89,8 +93,10 @@ impl Task {
             // A registration's key already identifies its owner.
             Task::Lun { .. } => false,
             Task::VolumeGroup(group) => volumes::is_active(&group.group),
-            Task::Filesystem(mount) if mount.is_network() => network::is_mounted(mount),
-            Task::Filesystem(filesystem) => !filesystem.is_bind() && filesystem::is_mounted(&filesystem.device),
+            Task::Filesystem(mount) | Task::ForcedFilesystem(mount) if mount.is_network() => network::is_mounted(mount),
+            Task::Filesystem(filesystem) | Task::ForcedFilesystem(filesystem) => {
+                !filesystem.is_bind() && filesystem::is_mounted(&filesystem.device)
+            }
         }
     }
 
@@ -99,7 +105,7 @@ impl Task {
         match self {
             Task::Lun { lun, .. } => &lun.device,
             Task::VolumeGroup(group) => &group.group,
-            Task::Filesystem(filesystem) => &filesystem.mount,
+            Task::Filesystem(filesystem) | Task::ForcedFilesystem(filesystem) => &filesystem.mount,
         }
     }
 }

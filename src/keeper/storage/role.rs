@@ -14,13 +14,14 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::{Pid, setsid};
 
-use super::{Act, Order, Task, TaskReport, bind, filesystem, lun, network, paths, volumes};
+use super::{Act, Order, Task, TaskReport, bind, evict, filesystem, lun, network, paths, volumes};
 use crate::engine::codec;
 use crate::engine::time::BootTime;
 use crate::host::kill_timer::KillTimer;
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, block_signals, die_with_parent, keep_children};
 use crate::keeper::leash::wire::deadline;
+use crate::package::FilesystemResource;
 
 /// How long to wait for a killed helper to exit, in milliseconds.
 const ENDS_WITHIN: u16 = 5000;
@@ -119,11 +120,11 @@ fn carry_out(order: &Order) -> TaskReport {
         (Task::Lun { lun, key }, Act::Do) => lun::start(lun, *key, others),
         (Task::Lun { lun, key }, Act::Undo) => lun::stop(lun, *key, others),
         (Task::Lun { lun, key }, Act::Watch) => paths::watch(lun, *key),
-        (Task::VolumeGroup(_) | Task::Filesystem(_), Act::Watch) => Ok(()).into(),
+        (Task::VolumeGroup(_) | Task::Filesystem(_) | Task::ForcedFilesystem(_), Act::Watch) => Ok(()).into(),
         (Task::VolumeGroup(group), Act::Do) => volumes::start(group, others).into(),
         (Task::VolumeGroup(group), Act::Undo) if *was_found => volumes::leave(group).into(),
         (Task::VolumeGroup(group), Act::Undo) => volumes::stop(group).into(),
-        (Task::Filesystem(filesystem), Act::Do) => {
+        (Task::Filesystem(filesystem) | Task::ForcedFilesystem(filesystem), Act::Do) => {
             let start = match filesystem {
                 mount if mount.is_bind() => bind::start,
                 mount if mount.is_network() => network::start,
@@ -134,13 +135,20 @@ fn carry_out(order: &Order) -> TaskReport {
                 Err(why) => Err(why).into(),
             }
         }
-        (Task::Filesystem(mount), Act::Undo) if mount.is_bind() => bind::stop(mount, others, mark.as_ref()).into(),
-        (Task::Filesystem(mount), Act::Undo) if mount.is_network() && *was_found => Ok(()).into(),
-        (Task::Filesystem(mount), Act::Undo) if mount.is_network() => {
-            network::stop(mount, others, mark.as_ref()).into()
+        (Task::ForcedFilesystem(mount), Act::Undo) if !was_found => {
+            evict::unmount(mount, order, || unmount(mount, order))
         }
-        (Task::Filesystem(filesystem), Act::Undo) if *was_found => filesystem::leave(filesystem, others).into(),
-        (Task::Filesystem(filesystem), Act::Undo) => filesystem::stop(filesystem, others, mark.as_ref()).into(),
+        (Task::Filesystem(mount) | Task::ForcedFilesystem(mount), Act::Undo) => unmount(mount, order).into(),
+    }
+}
+
+fn unmount(mount: &FilesystemResource, Order { others, mark, was_found, .. }: &Order) -> Result<(), String> {
+    match (mount.is_network(), was_found) {
+        _ if mount.is_bind() => bind::stop(mount, others, mark.as_ref()),
+        (true, true) => Ok(()),
+        (true, false) => network::stop(mount, others, mark.as_ref()),
+        (false, true) => filesystem::leave(mount, others),
+        (false, false) => filesystem::stop(mount, others, mark.as_ref()),
     }
 }
 

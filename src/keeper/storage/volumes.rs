@@ -62,7 +62,7 @@ fn query_group(name: &str) -> Result<Group, String> {
 fn check_on_reserved_devices(group: &Group, others: &Others) -> Result<(), String> {
     let luns = others.ours.iter().filter_map(|task| match task {
         Task::Lun { lun, .. } => block::number(Path::new(&lun.device)).ok(),
-        Task::Filesystem(_) | Task::VolumeGroup(_) => None,
+        Task::Filesystem(_) | Task::ForcedFilesystem(_) | Task::VolumeGroup(_) => None,
     });
     let mut luns: BTreeSet<DeviceNumber> = luns.collect();
     if luns.is_empty() {

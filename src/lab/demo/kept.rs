@@ -10,6 +10,7 @@ use super::cluster::{DemoCluster, PACKAGE};
 use super::mode::Mode;
 use super::report::Reporter;
 use crate::config::Places;
+use crate::package::shell_quoted;
 
 /// Prints the commands, and waits for a termination signal.
 pub(super) fn wait(cluster: &DemoCluster, mode: &Mode, reporter: &Reporter) -> Result<()> {
@@ -38,7 +39,7 @@ fn commands(cluster: &DemoCluster, mode: &Mode) -> Result<Vec<String>> {
     }
     // After `sudo pkgctl demo`, the other terminal belongs to a user who cannot open the sockets.
     let sudo = if geteuid().is_root() && std::env::var_os("SUDO_USER").is_some() { "sudo " } else { "" };
-    let mut commands = vec![format!("cd {}", quoted(&directory.display().to_string()))];
+    let mut commands = vec![format!("cd {}", shell_quoted(&directory.display().to_string()))];
     for (node, verb) in [("n1", "init"), ("n1", "run"), ("n2", "status"), ("n1", "stop"), ("n3", "status")] {
         commands.push(format!("{sudo}./pkgctl --socket {node}.sock {verb} {PACKAGE}"));
     }
@@ -47,11 +48,4 @@ fn commands(cluster: &DemoCluster, mode: &Mode) -> Result<Vec<String>> {
         commands.push(format!("# a shell on n1: {sudo}./pkgctl lab-enter {} sh", lab.init_pid("n1")?));
     }
     Ok(commands)
-}
-
-fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }

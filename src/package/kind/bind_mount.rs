@@ -5,7 +5,7 @@ use toml::Value;
 
 use super::lun::plain_path;
 use super::schema::given;
-use super::{Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
+use super::{FORCE_UNMOUNT, Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::{Claim, Millis, Thing};
 
@@ -17,6 +17,7 @@ pub(super) static SCHEMA: Schema = Schema {
     fields: &[
         Field::new("source", "absolute path", "required", "an existing directory on an earlier `filesystem`"),
         Field::new("mount", "absolute path", "required", "mount point, created if missing; not a system directory"),
+        FORCE_UNMOUNT,
     ],
     has_processes: false,
     asks_itself: false,

@@ -5,7 +5,7 @@ use toml::Value;
 
 use super::lun::{PATH_MAX_BYTES, device, plain_path};
 use super::schema::{UNFENCED, given, unfenced};
-use super::{Field, Guarantee, Hold, Kind, Named, Schema, Spec};
+use super::{FORCE_UNMOUNT, Field, Guarantee, Hold, Kind, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing, uuid};
@@ -45,6 +45,7 @@ pub static SCHEMA: Schema = Schema {
         )
         .live(),
         UNFENCED,
+        FORCE_UNMOUNT,
     ],
     has_processes: false,
     asks_itself: false,
@@ -113,14 +114,19 @@ impl Spec for FilesystemResource {
 impl Kind {
     /// The UUID of a filesystem that is named by it and does not set `unfenced`.
     pub(in crate::package) fn fenced_uuid(&self) -> Option<&str> {
-        let Self::Filesystem(filesystem) = self else { return None };
-        filesystem.device.strip_prefix(uuid::DIRECTORY).filter(|_| !filesystem.unfenced)
+        match self {
+            Self::Filesystem(it) => it.device.strip_prefix(uuid::DIRECTORY).filter(|_| !it.unfenced),
+            Self::ForceUnmount(it) => it.0.fenced_uuid(),
+            _ => None,
+        }
     }
 
     /// Replaces a filesystem's device by the one that was found for its UUID.
     pub(crate) fn set_device(&mut self, device: String) {
-        if let Self::Filesystem(filesystem) = self {
-            filesystem.device = device;
+        match self {
+            Self::Filesystem(filesystem) => filesystem.device = device,
+            Self::ForceUnmount(it) => it.0.set_device(device),
+            _ => {}
         }
     }
 }

@@ -50,8 +50,10 @@ mod cloud_ip;
 pub(crate) mod container;
 pub(crate) mod drbd;
 pub mod filesystem;
+mod force_unmount;
 mod health_port;
 mod hold;
+mod hooks;
 pub mod ip;
 mod ip_options;
 pub mod lun;
@@ -77,8 +79,12 @@ pub use self::cloud_ip::CloudIpResource;
 pub use self::container::ContainerResource;
 pub use self::drbd::DrbdResource;
 pub use self::filesystem::FilesystemResource;
+use self::force_unmount::FORCE_UNMOUNT;
+pub use self::force_unmount::ForceUnmount;
 pub use self::health_port::HealthPortResource;
 pub use self::hold::Hold;
+pub use self::hooks::Hooked;
+pub(crate) use self::hooks::{Hook, NodeRole};
 pub use self::ip::IpResource;
 pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
 pub use self::lun::LunResource;
@@ -115,6 +121,10 @@ macro_rules! kinds {
             IpWithOptions(IpWithOptions),
             /// One of the kinds with processes, with `validate` or `update_watch`.
             Verified(Verified),
+            /// A mount with `force_unmount = true`.
+            ForceUnmount(ForceUnmount),
+            /// A script resource with `hooks`.
+            Hooked(Hooked),
         }
 
         /// The settings come first, so that storage kinds read their own `unfenced`.
@@ -133,6 +143,8 @@ macro_rules! kinds {
                         Self::new(*it.inner, Flag { replication: Some(it.mode), persistent: it.persistent, ..flag })
                     }
                     Kind::Verified(it) => Self::new(*it.inner, Flag { verification: it.keys, ..flag }),
+                    Kind::ForceUnmount(it) => Self::new(*it.0, Flag { force_unmount: true, ..flag }),
+                    Kind::Hooked(it) => Self::new(Kind::Script(it.script), Flag { hooks: it.hooks, ..flag }),
                     Kind::IpWithOptions(it) => Self::new(Kind::Ip(it.ip), Flag { ip: it.options, ..flag }),
                 }
             }
@@ -163,6 +175,8 @@ macro_rules! kinds {
                     Self::Unfenced(inner) => inner.0.schema(),
                     Self::Promotable(it) => it.inner.schema(),
                     Self::Verified(it) => it.inner.schema(),
+                    Self::ForceUnmount(it) => it.0.schema(),
+                    Self::Hooked(_) => &script::SCHEMA,
                     Self::IpWithOptions(_) => &ip::SCHEMA,
                 }
             }
@@ -175,6 +189,8 @@ macro_rules! kinds {
                     Self::Promotable(settings) => settings,
                     Self::IpWithOptions(settings) => settings,
                     Self::Verified(settings) => settings,
+                    Self::ForceUnmount(settings) => settings,
+                    Self::Hooked(settings) => settings,
                 }
             }
 
@@ -185,6 +201,8 @@ macro_rules! kinds {
                     Self::Promotable(settings) => settings,
                     Self::IpWithOptions(settings) => settings,
                     Self::Verified(settings) => settings,
+                    Self::ForceUnmount(settings) => settings,
+                    Self::Hooked(settings) => settings,
                 }
             }
 
@@ -196,7 +214,9 @@ macro_rules! kinds {
                 let replication = replicated::read_mode(schema, keys, report);
                 let persistent = replicated::read_persistent(schema, replication, keys, report);
                 let verification = schema.has_processes.then(|| verification::read(keys, report)).unwrap_or_default();
-                let flag = Flag { unfenced, replication, persistent, ip, verification };
+                let force_unmount = schema.has(FORCE_UNMOUNT.key) && keys.truth(FORCE_UNMOUNT.key, false, report);
+                let hooks = schema.has("hooks").then(|| hooks::read(keys, unfenced, report)).unwrap_or_default();
+                let flag = Flag { unfenced, hooks, force_unmount, replication, persistent, ip, verification };
                 $(if schema.word == $module::SCHEMA.word {
                     return $module::read(keys, report).map(|settings| flag.apply(Self::$kind(settings)));
                 })*

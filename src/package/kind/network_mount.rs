@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::schema::given;
-use super::{Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
+use super::{FORCE_UNMOUNT, Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::{Claim, Millis, Thing};
@@ -26,6 +26,7 @@ pub(super) static SCHEMA: Schema = Schema {
             "required unless it is read-only: accept that a former owner's writes can reach the server",
         )
         .live(),
+        FORCE_UNMOUNT,
     ],
     has_processes: false,
     asks_itself: false,

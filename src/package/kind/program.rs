@@ -215,7 +215,7 @@ pub(super) fn absolute(given: &At<&str>, key: &str, report: &mut Diagnostics) ->
     None
 }
 
-fn user(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
+pub(super) fn user(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     const USER: &str = "user = \"www-data\"";
     let value = keys.get("user")?;
     let given = match value.get_ref() {

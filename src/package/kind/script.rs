@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::hooks::HOOKS;
 use super::replicated::{PERSISTENT, SCRIPT_REPLICATION};
 use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
@@ -29,6 +30,7 @@ pub static SCHEMA: Schema = Schema {
         UPDATE_WATCH,
         SCRIPT_REPLICATION,
         PERSISTENT,
+        HOOKS,
     ],
     has_processes: true,
     asks_itself: true,
@@ -111,6 +113,10 @@ impl Verbs for ScriptResource {
 
 /// Parses a script resource. Problems go to `report`.
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ScriptResource> {
+    let (restarts, restart_window) = read_restarts(keys, report);
+    if keys.get(HOOKS.key).is_some() {
+        return Some(ScriptResource { script: String::new(), restarts, restart_window });
+    }
     let given = keys.need_text("script", "script = \"/etc/pkgctl/scripts/testpkg1\"", report);
     let script = given.and_then(|given| {
         let path = *given.get_ref();
@@ -121,6 +127,5 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ScriptResource>
         report.add(given.span(), what, "use a file path that begins with /");
         None
     });
-    let (restarts, restart_window) = read_restarts(keys, report);
     Some(ScriptResource { script: script?, restarts, restart_window })
 }

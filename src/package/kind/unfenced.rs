@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::verification::Verification;
-use super::{Field, Guarantee, Hold, IpOptions, Kind, ReplicationMode, Spec};
+use super::{Field, Guarantee, Hold, Hook, IpOptions, Kind, ReplicationMode, Spec};
 use crate::package::{Claim, Thing};
 
 pub(super) const UNFENCED: Field = Field::new(
@@ -68,6 +68,10 @@ pub(super) struct Flag {
     pub replication: Option<ReplicationMode>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub persistent: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force_unmount: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hooks: Vec<Hook>,
     #[serde(flatten)]
     pub ip: IpOptions,
     #[serde(flatten)]
@@ -77,7 +81,9 @@ pub(super) struct Flag {
 impl Flag {
     pub(super) fn apply(self, kind: Kind) -> Kind {
         kind.with_ip_options(self.ip)
+            .with_hooks(self.hooks)
             .promotable_if(self.replication, self.persistent)
+            .force_unmount_if(self.force_unmount)
             .unfenced_if(self.unfenced)
             .with_verification(self.verification)
     }

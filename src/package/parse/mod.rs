@@ -207,6 +207,11 @@ fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
 
 /// The remedy for an unknown key outside the resources.
 fn remedy(keys: &Keys<'_>, key: &str) -> Option<String> {
+    if matches!(key, "unresolved" | "missing_resource") {
+        let remedy = "`pkgctl import` found differences that could cause an outage or lose data; resolve them before \
+             you delete this key";
+        return Some(remedy.to_owned());
+    }
     let tables = ["check", "environment", "parameters", "settings"];
     let table = tables.into_iter().find(|table| *table == key).or(foreign::key(foreign::RESOURCE, &tables, key));
     let kind = resource::kind_named(key).map(|schema| schema.word);

@@ -6,7 +6,7 @@
 mod disk;
 mod lost;
 
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -152,6 +152,26 @@ fn a_busy_filesystem_is_held_until_its_reported_user_exits() {
 }
 
 #[test]
+fn force_unmount_terminates_only_the_users_of_the_mount() {
+    scene(|_| {
+        let Some(disk) = Disk::make(Root::Shared, "force_unmount") else { return };
+        let Storage::Filesystem(filesystem) = disk.filesystem() else { unreachable!("it is a filesystem") };
+        let mut b = Bench::leased();
+        let (place, point) = (b.place("filesystem", TOKEN), disk.mount_point());
+        assert_eq!(start(&mut b, &place, Storage::ForcedFilesystem(filesystem)), OperationOutcome::Ok);
+        let (mut user, mut bystander) = (MountUser::in_dir(&point), MountUser::in_dir(point.parent().unwrap()));
+        let ignores_sigterm = "trap '' TERM; : >ready; exec sleep 1000";
+        let mut shell = Command::new("/bin/sh").args(["-c", ignores_sigterm]).current_dir(&point).spawn().unwrap();
+        eventually("the shell's trap", || point.join("ready").exists().then_some(()));
+
+        assert_eq!(stop(&mut b, &place), OperationOutcome::Ok);
+        assert_eq!([user.0.wait(), shell.wait()].map(|exit| exit.unwrap().signal()), [Some(15), Some(9)]);
+        assert!(disk.is_free() && bystander.0.try_wait().unwrap().is_none());
+        bystander.end();
+    });
+}
+
+#[test]
 fn a_mount_in_another_namespace_fails_the_stop() {
     scene(|_| {
         let Some((mut b, disk, place)) = mounted(Root::Shared, "another namespace") else { return };
@@ -279,7 +299,9 @@ fn a_device_or_mount_point_of_another_package_is_refused_whatever_its_name_and_s
                 mount: mount.display().to_string(),
                 ..filesystem
             }),
-            Storage::Lun(_) | Storage::VolumeGroup(_) => unreachable!("it is a filesystem"),
+            Storage::Lun(_) | Storage::VolumeGroup(_) | Storage::ForcedFilesystem(_) => {
+                unreachable!("it is a filesystem")
+            }
         };
         let own = b.keeper.places.run_dir().join("x");
         let other = |token| Place { package: PackageName::new("other").unwrap(), token: Token(token), ..place.clone() };
@@ -361,7 +383,9 @@ fn a_failed_mount_is_explained_and_leaves_nothing() {
                 change(&mut filesystem);
                 Storage::Filesystem(filesystem)
             }
-            Storage::Lun(_) | Storage::VolumeGroup(_) => unreachable!("it is a filesystem"),
+            Storage::Lun(_) | Storage::VolumeGroup(_) | Storage::ForcedFilesystem(_) => {
+                unreachable!("it is a filesystem")
+            }
         };
         let elsewhere = disk.mount_at("elsewhere");
         let why = failed(start(&mut b, &place, disk.filesystem()));

@@ -1,0 +1,243 @@
+//! Runs a script resource's `hooks` when this node's role in the package changes.
+//!
+//! The resource's start runs the owner's hooks. Its instance then lasts until the release or the loss of the lease, and the
+//! cleanup of that instance runs the hooks of the next role. The event loop announces roles only while there is no instance,
+//! so nothing but the end of the ownership can demote an owner.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::event_loop::{AgentEvent, EventLoop};
+use super::ops::KeeperHost;
+use super::parts::Part;
+use super::platform::Platform;
+use super::spawn;
+use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::marker::Marker;
+use crate::engine::placement::no_link;
+use crate::engine::rollout::Stage;
+use crate::engine::state::PackageEntry;
+use crate::engine::supervisor::why_stopped;
+use crate::engine::{SessionId, State, Token};
+use crate::package::kind::{Hook, NodeRole, Verb};
+use crate::package::{Millis, NodeName, On, PackageName, Resource, ResourceName};
+use crate::resource::inspector::Inspector;
+use crate::resource::instance::Instance;
+use crate::resource::{self, Host, ProgramSpec, Ran, Target, Trouble, program};
+
+/// The hooks of one role are awaited for `start_timeout` divided by this, because a start may first wait for another role's.
+const WAIT_DIVISOR: u32 = 3;
+/// With `require_healthy`, a start waits up to 3 s for every-node resources that have only just started.
+const HEALTH_POLLS: u32 = 30;
+const HEALTH_POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// The state of each resource with hooks, shared between the event loop and its tasks.
+#[derive(Clone, Default)]
+pub(super) struct Roles(Arc<Mutex<BTreeMap<(PackageName, ResourceName), Record>>>);
+
+#[derive(Default)]
+struct Record {
+    /// The role whose hooks ran last under this agent.
+    announced: Option<NodeRole>,
+    /// The node's role if it is not the owner.
+    idle: Option<NodeRole>,
+    session: Option<SessionId>,
+    /// The current definition: an update of `hooks` does not restart the instance.
+    resource: Option<Resource>,
+}
+
+impl Roles {
+    fn with<T>(&self, package: &PackageName, resource: &ResourceName, access: impl FnOnce(&mut Record) -> T) -> T {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        access(all.entry((package.clone(), resource.clone())).or_default())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+    }
+
+    fn forget_deleted(&self, state: &State) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|(package, _), _| state.packages.contains_key(package));
+    }
+}
+
+impl<P: Platform> EventLoop<P> {
+    /// Runs the hooks that are due in packages that this node does not own.
+    pub(super) fn announce_roles(&mut self) {
+        let applied = Some(self.consensus.read(|state| state.applied));
+        if self.platform.inspector().is_none() || self.without_hooks_at == applied {
+            return;
+        }
+        let session = self.session();
+        let due = self.consensus.read(|state| self.update_roles(state, session));
+        self.without_hooks_at = applied.filter(|_| self.keeper_host.ops.roles.is_empty());
+        for (target, role) in due {
+            let key = format!("hooks {}", target.package);
+            if !self.in_flight.begin(&key, self.platform.now()) {
+                continue;
+            }
+            let keeper_host = self.keeper_host.clone();
+            let back = self.to_self.clone();
+            spawn::<P>(async move {
+                let succeeded = keeper_host.announce_idle(&target, role).await;
+                let _ = back.send(AgentEvent::Finished { key, succeeded }).await;
+            });
+        }
+    }
+
+    /// Returns the roles to announce.
+    fn update_roles(&self, state: &State, session: Option<SessionId>) -> Vec<(Target, NodeRole)> {
+        let roles = &self.keeper_host.ops.roles;
+        roles.forget_deleted(state);
+        let mut due = Vec::new();
+        let Some(node) = state.nodes.get(&self.me).map(|node| &node.name) else { return due };
+        for (package, entry) in &state.packages {
+            for resource in entry.definition.resources.iter().filter(|resource| resource.kind.hooks().is_some()) {
+                let idle = self.idle_role(state, entry, node);
+                let announced = roles.with(package, &resource.name, |record| {
+                    record.idle = idle;
+                    record.session = session;
+                    if record.resource.as_ref() != Some(resource) {
+                        record.resource = Some(resource.clone());
+                    }
+                    record.announced.unwrap_or(NodeRole::Stopped)
+                });
+                let Some(role) = idle.filter(|role| *role != announced) else { continue };
+                // A node that is about to become the owner must not be told to follow another.
+                let is_decided = entry.owner.as_ref().map_or(role != NodeRole::Standby, |owner| owner.node != self.me);
+                if is_decided && state.maintenance.of(package).is_none() {
+                    let target = Target {
+                        package: package.clone(),
+                        resource: resource.clone(),
+                        token: Token::NONE,
+                        session: SessionId::NONE,
+                        node: node.clone(),
+                        vacated: false,
+                    };
+                    due.push((target, role));
+                }
+            }
+        }
+        due
+    }
+
+    /// None while the every-node resources are starting or being updated.
+    fn idle_role(&self, state: &State, entry: &PackageEntry, node: &NodeName) -> Option<NodeRole> {
+        let session = self.keeper.as_ref().and_then(|keeper| keeper.lease.session);
+        let shuts_down = session.and_then(|session| state.ending.get(&session)).is_some_and(|end| end.stops);
+        if self.leaving || shuts_down || why_stopped(state, self.me, entry, node).is_some() {
+            return Some(NodeRole::Stopped);
+        }
+        if no_link(state, entry, self.me).is_some() {
+            return Some(NodeRole::Unhealthy);
+        }
+        let Some(logged) = condition(entry, self.me) else { return Some(NodeRole::Standby) };
+        let runner = self.runners.get(&Part { package: entry.definition.name.clone(), on: On::EveryNode })?;
+        if runner.condition.as_ref()?.condition == LocalHealth::Well {
+            return Some(NodeRole::Standby);
+        }
+        (logged == LocalHealth::Ill && runner.grounds?.stage() == Stage::default()).then_some(NodeRole::Unhealthy)
+    }
+}
+
+impl<P: Platform> KeeperHost<P> {
+    /// Starts a resource with hooks.
+    pub(super) async fn announce_owner(&self, inspector: &dyn Inspector, target: &Target) -> Result<String, Trouble> {
+        let instances = inspector.instances();
+        let _exclusive = instances.cleanup_lock(&target.package).lock_owned().await;
+        let announced = self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced);
+        self.require_health(target, announced).await?;
+        if instances.update(&target.place(), |instance| instance.operation) != Some(Some(Verb::Start)) {
+            return Err(Trouble::Failed("earlier hooks were still running after start_timeout".to_owned()));
+        }
+        // Opening the leash verifies the lease. It is closed during the hooks, or the next agent would adopt an
+        // interrupted start as complete.
+        resource::start(self, target).await?;
+        self.program_down(target.place(), libc::SIGKILL, Millis(0)).await?;
+        inspector.save();
+        let failure = self.run_hooks(target, announced, NodeRole::Owner).await;
+        if failure.is_some() {
+            // A restart then runs the hooks again.
+            self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced = None);
+        }
+        resource::start(self, target).await?;
+        Ok(failure.map_or_else(|| "ran the owner's hooks".to_owned(), |why| format!("{}{why}", Marker::HookFailed)))
+    }
+
+    async fn require_health(&self, target: &Target, from: Option<NodeRole>) -> Result<(), Trouble> {
+        let hooks = target.resource.kind.hooks().unwrap_or_default();
+        let is_required =
+            hooks.iter().any(|hook| hook.require_healthy && hook.is_due(&target.node, from, NodeRole::Owner));
+        for _ in 0..HEALTH_POLLS {
+            let idle = self.ops.roles.with(&target.package, &target.resource.name, |record| record.idle);
+            if !is_required || idle == Some(NodeRole::Standby) {
+                return Ok(());
+            }
+            P::Rt::sleep(HEALTH_POLL_EVERY).await;
+        }
+        Err(Trouble::Failed("a hook sets require_healthy, and this node has a failing check or no link".to_owned()))
+    }
+
+    /// Ends an ownership. The caller holds the cleanup lock.
+    pub(super) async fn announce_former_owner(&self, instance: &Instance) {
+        let (session, idle, resource) =
+            self.ops.roles.with(&instance.place.package, &instance.place.resource, |record| {
+                (record.session, record.idle, record.resource.clone())
+            });
+        let target = &Target { resource: resource.unwrap_or_else(|| instance.resource.clone()), ..instance.target() };
+        if session == Some(target.session) {
+            self.run_hooks(target, Some(NodeRole::Owner), idle.unwrap_or(NodeRole::Standby)).await;
+            return;
+        }
+        self.run_hooks(target, Some(NodeRole::Owner), NodeRole::Lost).await;
+        self.run_hooks(target, Some(NodeRole::Lost), NodeRole::Standby).await;
+    }
+
+    /// Returns false if an ownership has begun, or has not been cleaned up yet.
+    async fn announce_idle(&self, target: &Target, role: NodeRole) -> bool {
+        let Some(instances) = self.platform.inspector().map(Inspector::instances) else { return false };
+        let _exclusive = instances.cleanup_lock(&target.package).lock_owned().await;
+        let is_idle = instances
+            .select(|one| one.place.package == target.package && one.resource.kind.hooks().is_some())
+            .is_empty();
+        if is_idle {
+            let announced = self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced);
+            self.run_hooks(target, announced, role).await;
+        }
+        is_idle
+    }
+
+    /// Returns the first failure.
+    async fn run_hooks(&self, target: &Target, from: Option<NodeRole>, to: NodeRole) -> Option<String> {
+        let Target { package, resource, node, .. } = target;
+        self.ops.roles.with(package, &resource.name, |record| record.announced = Some(to));
+        let mut failure = None;
+        let began = self.platform.now();
+        let limit = resource.start_timeout.duration() / WAIT_DIVISOR;
+        for hook in resource.kind.hooks().into_iter().flatten().filter(|hook| hook.is_due(node, from, to)) {
+            let left = limit.saturating_sub(self.platform.now().since(began));
+            let ran = self.run_hook(target, hook, left.into()).await;
+            let outcome = ran.as_ref().map_or_else(ToString::to_string, |ran| ran.how.clone());
+            let program = hook.command.first().map_or("", String::as_str);
+            self.platform.log_line(package, &format!("{}: {} hook {program}: {outcome}", resource.name, to.word()));
+            if !ran.is_ok_and(|ran| ran.code == Some(0)) {
+                failure.get_or_insert(format!("{program}: {outcome}"));
+            }
+        }
+        failure
+    }
+
+    async fn run_hook(&self, target: &Target, hook: &Hook, within: Millis) -> Result<Ran, Trouble> {
+        let mut credentials = None;
+        if let Some(user) = &hook.user {
+            self.resolve_user(user, within.max(Millis::from_secs(1))).await?;
+            credentials = Some(self.credentials(user)?);
+        }
+        let command = ProgramSpec { credentials, ..program::as_root(self, target, hook.command.clone()) };
+        self.run_uncontained(command, within).await
+    }
+}
