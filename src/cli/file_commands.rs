@@ -1,4 +1,4 @@
-//! The command lines that name package files: `new`, `init PATH`, `check PATH` and `check --offline`.
+//! The command lines that name files: `new`, `init PATH`, `check PATH`, `check --offline` and `import --verbose`.
 //!
 //! The public [`Args`] cannot represent them without changing its shape. They are tried only after its grammar has
 //! refused a command line, so every line that it accepts keeps its meaning.
@@ -10,6 +10,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::args::{Args, CheckArgs, Init, InitOptions, VerbArgs};
 use super::exit::Failed;
+use super::import::{ImportArgs, import_with};
 use super::init::package_in;
 use super::new::{New, new};
 use super::print::Out;
@@ -28,7 +29,13 @@ pub(super) fn command() -> Command {
         .long("offline")
         .action(ArgAction::SetTrue)
         .help("Only validate files, or directories of files; no cluster is needed");
+    let verbose = Arg::new("verbose")
+        .short('v')
+        .long("verbose")
+        .action(ArgAction::SetTrue)
+        .help("Also list the settings without effect");
     Args::command()
+        .mut_subcommand("import", |import| import.arg(verbose))
         .mut_subcommand("init", |init| {
             init.mut_arg(PACKAGE, |argument| name_or_path(argument).help("The package, or the path of its file"))
         })
@@ -53,7 +60,7 @@ pub(super) struct FileCommand(ArgMatches);
 
 impl FileCommand {
     pub(super) fn new(matches: ArgMatches) -> Option<Self> {
-        matches!(matches.subcommand_name(), Some("new" | "init" | "check")).then_some(Self(matches))
+        matches!(matches.subcommand_name(), Some("new" | "init" | "check" | "import")).then_some(Self(matches))
     }
 
     /// Runs the command, prints its failure if there is one, and returns the exit code.
@@ -67,6 +74,10 @@ impl FileCommand {
             Some(("new", matches)) => {
                 let verb = New::from_arg_matches(matches).map_err(|error| super::usage_error(&error))?;
                 changed::track(new(&self.with(VerbArgs::List), &out, &verb)).await
+            }
+            Some(("import", matches)) => {
+                let verb = ImportArgs::from_arg_matches(matches).map_err(|error| super::usage_error(&error))?;
+                import_with(&out, &verb, matches.get_flag("verbose"))
             }
             Some(("check", matches)) if matches.get_flag("offline") => offline::check(&out, &paths(matches)?),
             _ => perform(&self.with_package_name()?).await,

@@ -55,20 +55,6 @@ pub fn lists_processes(line: &str) -> bool {
     shell_words(line).any(|word| matches!(program_of(word), "killall" | "pidof" | "pgrep" | "ps"))
 }
 
-/// The opening words of a warning, if the line does or might inspect the process list.
-pub fn process_list_warning(line: &str) -> Option<&'static str> {
-    if lists_processes(line) {
-        return Some("the script looks for processes, so");
-    }
-    let mut words = shell_words(line);
-    let first = words.next()?;
-    let is_shell = matches!(program_of(first), "sh" | "bash" | "dash" | "perl" | "python3");
-    let run = if is_shell { words.find(|word| !word.starts_with('-'))? } else { first };
-    // The behaviour of a site-specific script is unknown.
-    let is_own = run.starts_with("/usr/local/") || !["/bin/", "/sbin/", "/usr/"].iter().any(|dir| run.starts_with(dir));
-    (run.starts_with('/') && is_own).then_some("if the script looks for processes,")
-}
-
 /// Whether a line tests the host or its network, such as a gateway, file or link, rather than a service.
 pub fn tests_host(line: &str) -> bool {
     const HOST_TESTS: &[&str] = &[
@@ -93,22 +79,9 @@ pub fn tests_host(line: &str) -> bool {
     program.is_some_and(|program| HOST_TESTS.contains(&program))
 }
 
-/// The effect of a takeover command on a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServiceAction<'l> {
-    /// The service runs only on the owner.
-    Starts(&'l str),
-    /// The service runs on every node and is restarted or reloaded to pick up the address.
-    Restarts(&'l str),
-}
-
-/// The action, if the line only starts or restarts one service.
-pub fn service_action(line: &str) -> Option<ServiceAction<'_>> {
-    match parse_service_command(line)? {
-        ("start", unit) => Some(ServiceAction::Starts(unit)),
-        ("restart" | "reload" | "try-restart" | "reload-or-restart", unit) => Some(ServiceAction::Restarts(unit)),
-        _ => None,
-    }
+/// The service name, if the line only starts or restarts that service.
+pub fn starts(line: &str) -> Option<&str> {
+    parse_service_command(line).filter(|(verb, _)| matches!(*verb, "start" | "restart")).map(|(_, unit)| unit)
 }
 
 /// The service name, if the line only stops that service.
@@ -167,13 +140,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_starts_or_restarts_a_service_names_it() {
-        assert_eq!(service_action("/bin/systemctl start nginx"), Some(ServiceAction::Starts("nginx")));
-        assert_eq!(service_action("service nginx restart"), Some(ServiceAction::Restarts("nginx")));
-        assert_eq!(service_action("/etc/init.d/nginx start"), Some(ServiceAction::Starts("nginx")));
-        assert_eq!(service_action("systemctl start nginx.service"), Some(ServiceAction::Starts("nginx")));
+    fn a_line_that_starts_a_service_names_it() {
+        for line in ["/bin/systemctl start nginx.service", "service nginx start", "/etc/init.d/nginx start"] {
+            assert_eq!(starts(line), Some("nginx"), "{line}");
+        }
         for line in ["/etc/keepalived/master.sh", "systemctl stop nginx", "systemctl start nginx php-fpm"] {
-            assert_eq!(service_action(line), None, "{line}");
+            assert_eq!(starts(line), None, "{line}");
         }
     }
 
@@ -184,18 +156,6 @@ mod tests {
         }
         for line in ["curl -f localhost", "/usr/bin/nc -z localhost 80", "/etc/keepalived/check.sh", ""] {
             assert!(!tests_host(line), "{line}");
-        }
-    }
-
-    #[test]
-    fn only_commands_that_may_list_processes_get_a_warning() {
-        let sees = process_list_warning;
-        assert_eq!(sees("ps aux | grep -q [h]aproxy"), Some("the script looks for processes, so"));
-        assert_eq!(sees("/usr/bin/pidof haproxy || exit 1"), Some("the script looks for processes, so"));
-        assert_eq!(sees("/etc/keepalived/check.sh 80"), Some("if the script looks for processes,"));
-        assert_eq!(sees("/bin/bash /usr/local/bin/check"), Some("if the script looks for processes,"));
-        for line in ["/usr/bin/test -e /etc/maintenance", "curl -fs localhost/health", "/bin/sh -c 'exit 1'", ""] {
-            assert_eq!(sees(line), None, "{line}");
         }
     }
 }

@@ -1,19 +1,19 @@
 //! Generated package files, with notes on the settings that could not be converted exactly.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use serde::Serialize;
 use toml::Value;
 
-use super::command::is_active;
 use super::secrets::masked;
 use crate::package::file::suggest::nearest;
 use crate::package::name::NAME_MAX_BYTES;
 use crate::package::parse;
 
-/// No package has this key, so it makes `init` refuse the file.
+/// No package has these keys, so they make `init` refuse the file.
 const MISSING: &str = "missing_resource";
+const UNRESOLVED: &str = "unresolved";
 const MISSING_REMEDY: &str = "supply a replacement or verify that the package works without it, then delete this line";
 /// Begins the option file of a node's further fence devices.
 const LEVEL_COMMENT: &str = "# level ";
@@ -43,6 +43,24 @@ pub struct Imported {
     pub notes: Vec<Note>,
 }
 
+/// [`Imported`], with the settings that need no note.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Conversion {
+    pub packages: Vec<Draft>,
+    pub fences: Vec<FenceDraft>,
+    pub notes: Vec<Note>,
+    pub without_effect: Vec<Setting>,
+}
+
+/// A setting in a source file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct Setting {
+    pub file: String,
+    pub line: usize,
+    /// The setting's text, with passwords masked.
+    pub what: String,
+}
+
 /// How a setting in a source file was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,7 +69,7 @@ pub enum ImportOutcome {
     LeftOut,
     /// The setting behaves differently in pkgctl, or the importer made an assumption.
     Differs,
-    /// The operator must supply a value that the source files do not contain.
+    /// The operator must supply a value, or resolve a difference that could cause an outage or lose data.
     ToFillIn,
 }
 
@@ -95,6 +113,18 @@ pub(super) struct DraftSpec {
     pub resources: Vec<Part>,
     /// Names of dependencies that were not imported.
     pub lacks: Vec<String>,
+    /// Differences that make `init` refuse the file.
+    pub unresolved: Vec<Note>,
+}
+
+impl DraftSpec {
+    /// Reports a difference that could cause an outage or lose data. `why` ends with the remedy.
+    pub fn must_resolve(&mut self, at: (&str, usize), what: &str, why: impl Into<String>) {
+        let note = Note::new(at, ImportOutcome::ToFillIn, what, why);
+        if !self.unresolved.contains(&note) {
+            self.unresolved.push(note);
+        }
+    }
 }
 
 /// A resource of a generated package.
@@ -134,11 +164,6 @@ impl Part {
             remark: "This resource exists only for its health check: the address runs on a node where the check passes.",
             ..Self::new("program", name).with("command", idle).with_some("user", user).with("check", check)
         }
-    }
-
-    /// A placeholder for a unit that runs on every node, outside the package.
-    pub fn checks_unit(unit: &str) -> Self {
-        Self::placeholder(unit, None, [("command".to_owned(), is_active(unit).into())].into_iter().collect())
     }
 
     pub fn has_processes(&self) -> bool {
@@ -196,8 +221,13 @@ impl Draft {
         self.spec.resources.iter().any(|resource| resource.text("unit") == Some(unit))
     }
 
+    fn dependencies(&self) -> impl Iterator<Item = &str> {
+        let lists = self.spec.placement.iter().filter(|(key, _)| matches!(*key, "after" | "with"));
+        lists.filter_map(|(_, names)| names.as_array()).flatten().filter_map(Value::as_str)
+    }
+
     fn write(&mut self) {
-        let DraftSpec { description, nodes, placement, resources, lacks } = &self.spec;
+        let DraftSpec { description, nodes, placement, resources, lacks, unresolved } = &self.spec;
         let mut text = String::new();
         line(&mut text, "name", self.name.as_str());
         if !description.is_empty() {
@@ -208,6 +238,15 @@ impl Draft {
         if !lacks.is_empty() {
             let _ = writeln!(text, "# `pkgctl init` refuses this file until the next line is deleted.");
             line(&mut text, MISSING, lacks.join(", "));
+        }
+        if !unresolved.is_empty() {
+            let _ =
+                writeln!(text, "# `pkgctl init` refuses this file. Resolve these differences, then delete the key.");
+            for Note { what, why, .. } in unresolved {
+                let _ = writeln!(text, "# - {}", format!("{what}: {why}").replace(char::is_control, " "));
+            }
+            let subjects = unresolved.iter().map(|note| note.what.replace(char::is_control, " "));
+            line(&mut text, UNRESOLVED, subjects.collect::<Vec<_>>());
         }
         for resource in resources {
             text.push('\n');
@@ -230,17 +269,20 @@ impl Draft {
     /// Validates the generated file and returns its errors as notes.
     fn problems(&self) -> Vec<Note> {
         let Err(problems) = parse(&format!("{}.toml", self.name), &self.text) else { return Vec::new() };
-        let is_marker =
-            |line: usize| self.text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.starts_with(MISSING));
+        let has_key = |line: usize, key: &str| {
+            self.text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.starts_with(key))
+        };
         let lacks = self.spec.lacks.join(", ");
-        let notes = problems.problems.into_iter().map(|problem| {
-            let (what, why) = match is_marker(problem.line) {
-                true => (format!("{} needs {lacks}, which is not imported", self.name), MISSING_REMEDY.to_owned()),
+        let notes = problems.problems.into_iter().filter(|problem| !has_key(problem.line, UNRESOLVED)).map(|problem| {
+            let (what, why) = match has_key(problem.line, MISSING) {
+                true => {
+                    (format!("package {} needs {lacks}, which is not imported", self.name), MISSING_REMEDY.to_owned())
+                }
                 false => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
             };
             Note { file: problems.file.clone(), line: problem.line, outcome: ImportOutcome::ToFillIn, what, why }
         });
-        notes.collect()
+        self.spec.unresolved.iter().cloned().chain(notes).collect()
     }
 
     /// The importer's own remedy for an error on this line of the generated file.
@@ -254,11 +296,17 @@ impl Draft {
 }
 
 fn line(out: &mut String, key: &str, value: impl Into<Value>) {
+    let text = match value.into() {
+        Value::Array(tables) if tables.len() > 1 && tables.iter().all(Value::is_table) => {
+            tables.iter().fold("[\n".to_owned(), |text, table| format!("{text}  {table},\n")) + "]"
+        }
+        other => other.to_string(),
+    };
     // Writing into a String does not fail.
-    let _ = writeln!(out, "{key} = {}", value.into());
+    let _ = writeln!(out, "{key} = {text}");
 }
 
-impl Imported {
+impl Conversion {
     /// Makes names unique, renders the files, and adds a note for each validation error.
     pub(super) fn finished(mut self) -> Self {
         let mut taken = BTreeSet::new();
@@ -281,11 +329,32 @@ impl Imported {
         }
         let mut seen = BTreeSet::new();
         self.notes.retain(|note| seen.insert((note.file.clone(), note.line, note.what.clone(), note.why.clone())));
+        self.without_effect.sort();
+        self.without_effect.dedup();
         self
+    }
+
+    /// The indexes of the packages, each after the packages that it depends on.
+    pub fn dependency_order(&self) -> Vec<usize> {
+        let mut pending: BTreeMap<&str, usize> =
+            self.packages.iter().map(|draft| draft.name.as_str()).zip(0..).collect();
+        let mut order = Vec::new();
+        while let Some(first) = pending.values().next().copied() {
+            let is_ready = |index: &usize| !self.packages[*index].dependencies().any(|name| pending.contains_key(name));
+            let next = pending.values().copied().find(is_ready).unwrap_or(first);
+            pending.remove(self.packages[next].name.as_str());
+            order.push(next);
+        }
+        order
     }
 
     pub(super) fn note(&mut self, at: (&str, usize), outcome: ImportOutcome, what: &str, why: impl Into<String>) {
         self.notes.push(Note::new(at, outcome, what, why));
+    }
+
+    /// Records a setting whose omission changes nothing for clients or data.
+    pub(super) fn no_effect(&mut self, at: (&str, usize), what: &str) {
+        self.without_effect.push(Setting { file: at.0.to_owned(), line: at.1, what: masked(what) });
     }
 
     /// Notes that a two-node cluster loses quorum when either node fails.

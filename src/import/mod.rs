@@ -12,6 +12,7 @@ mod route;
 mod secrets;
 mod serviceguard;
 
+pub(crate) use self::draft::Conversion;
 pub use self::draft::{Draft, FenceDraft, ImportOutcome, Imported, Note};
 pub use crate::import::compat::in_import::*;
 use crate::package::NodeName;
@@ -82,6 +83,12 @@ pub enum Unread {
 /// # Errors
 /// Fails if a file is unrecognized or malformed, or if the formats are mixed.
 pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
+    let Conversion { packages, fences, notes, .. } = convert(sources, options)?;
+    Ok(Imported { packages, fences, notes })
+}
+
+/// Like [`import`], but also returns the settings without effect.
+pub(crate) fn convert(sources: &[Source], options: &ImportOptions) -> Result<Conversion, Unread> {
     let mut first: Option<(&Source, Format)> = None;
     for source in sources {
         let format = format_of(&source.text);
@@ -99,7 +106,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
         }
     }
     let imported = match first {
-        None => Imported::default(),
+        None => Conversion::default(),
         Some((_, Format::Keepalived)) => keepalived::import(sources, options)?,
         Some((_, Format::Pacemaker)) => pacemaker::import(sources, options)?,
         Some((_, Format::Serviceguard)) => serviceguard::import(sources, options)?,

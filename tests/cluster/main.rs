@@ -31,6 +31,7 @@ mod firewalls;
 mod gateway;
 mod history;
 mod hostile;
+mod imported_keepalived;
 mod imports;
 mod interface_changes;
 mod introduction;

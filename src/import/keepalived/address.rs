@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::syntax::Directive;
-use crate::import::draft::{ImportOutcome, Imported};
+use crate::import::draft::{Conversion, ImportOutcome};
 use crate::import::route::Route;
 
 /// A keepalived virtual address.
@@ -11,7 +11,7 @@ use crate::import::route::Route;
 pub struct Virtual {
     /// None if the address is invalid. The text is then copied unchanged, so the package file is rejected until it is
     /// corrected.
-    ip: Option<IpAddr>,
+    pub ip: Option<IpAddr>,
     /// The address in package file syntax.
     pub text: String,
     /// The interface from `dev`, or else the instance's interface.
@@ -21,7 +21,7 @@ pub struct Virtual {
 
 impl Virtual {
     /// Parses a line such as `10.0.0.100/24 dev eth0 label eth0:1`. `interface` is the instance's interface.
-    pub fn read(file: &str, line: &Directive, interface: Option<&str>, imported: &mut Imported) -> Self {
+    pub fn read(file: &str, line: &Directive, interface: Option<&str>, imported: &mut Conversion) -> Self {
         let given = line.consume(usize::MAX).keyword();
         let (ip, prefix) = given.split_once('/').map_or((given, None), |(ip, prefix)| (ip, Some(prefix)));
         let ip: Option<IpAddr> = ip.parse().ok();

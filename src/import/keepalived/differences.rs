@@ -2,10 +2,15 @@
 //! version.
 
 use super::machine::{Group, Machine};
-use crate::import::draft::{ImportOutcome, Imported, sanitize_name};
+use crate::import::draft::{Conversion, DraftSpec, ImportOutcome, sanitize_name};
 
 /// Notes how a later file differs from the file from which the package was generated.
-pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), imported: &mut Imported) {
+pub fn note(
+    first: (&Machine, &Group<'_>),
+    later: (&Machine, &Group<'_>),
+    spec: &mut DraftSpec,
+    imported: &mut Conversion,
+) {
     let ((first_machine, first), (machine, group)) = (first, later);
     let package = format!("{}.toml", sanitize_name(&first.name));
     let file = machine.file.as_str();
@@ -14,7 +19,7 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
         match first.addresses().find(|(_, known)| known.is_same(address)) {
             None => {
                 let why = format!("the address appears only in this file: add it to {package}, or drop it");
-                imported.note(at, ImportOutcome::ToFillIn, &format!("virtual_ipaddress {}", address.text), why);
+                spec.must_resolve(at, &format!("virtual_ipaddress {}", address.text), why);
             }
             Some((_, known)) => {
                 if (&address.text, &address.label) != (&known.text, &known.label) {
@@ -32,21 +37,16 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
                          from {package}, so that each node uses its interface on that subnet",
                         first_machine.file
                     );
-                    imported.note(at, ImportOutcome::ToFillIn, &format!("interface {device}"), why);
+                    spec.must_resolve(at, &format!("interface {device}"), why);
                 }
             }
         }
     }
     let other = format!("this is different or missing in {}, from which {package} was generated", first_machine.file);
     for tracked in &group.tracked {
-        if !first.tracked.iter().any(|known| known.is_same(tracked)) {
+        if first.tracked.iter().any(|known| known.name == tracked.name && !known.is_same(tracked)) {
             let at = (file, tracked.line);
-            imported.note(
-                at,
-                ImportOutcome::LeftOut,
-                &format!("{} as defined in this file", tracked.name),
-                other.as_str(),
-            );
+            imported.note(at, ImportOutcome::LeftOut, &format!("timing or user of {}", tracked.name), other.as_str());
         }
     }
     for (line, text, route) in group.instances.iter().flat_map(|instance| &instance.routes) {
@@ -56,12 +56,7 @@ pub fn note(first: (&Machine, &Group<'_>), later: (&Machine, &Group<'_>), import
             .flat_map(|instance| &instance.routes)
             .any(|(_, known, its)| known == text || (route.is_some() && its == route))
         {
-            imported.note((file, *line), ImportOutcome::LeftOut, &format!("virtual_routes {text}"), other.as_str());
-        }
-    }
-    for (line, script) in &group.on_master {
-        if !first.on_master.iter().any(|(_, known)| known == script) {
-            imported.note((file, *line), ImportOutcome::LeftOut, &format!("notify_master {script}"), other.as_str());
+            spec.must_resolve((file, *line), &format!("virtual_routes {text}"), format!("{other}: correct `routes`"));
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The parsed keepalived.conf of one machine.
 
 use super::address::{self, Virtual};
+use super::notify::{self, Notify};
 use super::syntax::Directive;
 use super::tracked::{self, Tracked};
-use super::vocabulary;
-use crate::import::command::{ServiceAction, service_action, stops};
-use crate::import::draft::{ImportOutcome, Imported, mail_target};
+use super::vocabulary::{self, Blocker};
+use crate::import::draft::{Conversion, ImportOutcome, mail_target};
 use crate::import::route::Route;
 use crate::import::{ITEMS_MAX, Unread, limit};
 use crate::package::Millis;
@@ -21,8 +21,7 @@ pub struct Machine {
     /// Its `router_id`.
     pub id: Option<String>,
     pub instances: Vec<Instance>,
-    /// Keywords that only configure the VRRP protocol, with their line numbers.
-    pub protocol: Vec<(usize, String)>,
+    pub blockers: Vec<Blocker>,
     together: Vec<SyncGroup>,
 }
 
@@ -32,7 +31,7 @@ struct SyncGroup {
     name: String,
     members: Vec<String>,
     tracked: Vec<Tracked>,
-    on_master: Vec<(usize, String)>,
+    notify: Vec<Notify>,
 }
 
 /// A `vrrp_instance`.
@@ -44,8 +43,9 @@ pub struct Instance {
     pub interface: Option<String>,
     pub addresses: Vec<Virtual>,
     pub tracked: Vec<Tracked>,
-    /// The `notify_master` scripts, with their line numbers.
-    pub on_master: Vec<(usize, String)>,
+    notify: Vec<Notify>,
+    /// Its `advert_int`.
+    pub advertises_every: Millis,
     /// The lines of `virtual_routes`, each with its number and its translation.
     pub routes: Vec<(usize, String, Option<Route>)>,
     /// The delay after which it takes the address from a machine with a lower priority. None if it never does.
@@ -59,8 +59,7 @@ pub struct Group<'m> {
     pub name: String,
     pub instances: Vec<&'m Instance>,
     pub tracked: Vec<&'m Tracked>,
-    /// The `notify_master` scripts, with their line numbers.
-    pub on_master: Vec<(usize, String)>,
+    pub notify: Vec<&'m Notify>,
 }
 
 impl Group<'_> {
@@ -75,7 +74,7 @@ impl Machine {
         file: &str,
         host_condition: Option<String>,
         directives: &[Directive],
-        imported: &mut Imported,
+        imported: &mut Conversion,
     ) -> Result<Self, Unread> {
         let mut machine = Self { file: file.to_owned(), host_condition, ..Self::default() };
         let mut entries = 0;
@@ -104,19 +103,21 @@ impl Machine {
                         imported.note((file, directive.line), ImportOutcome::LeftOut, unknown, why);
                     }
                     let own: Vec<&str> = members.iter().filter_map(|name| instance(name)?.word("interface")).collect();
-                    interfaces(file, directive, &own, imported);
                     machine.together.push(SyncGroup {
                         name: directive.consume(2).value().to_owned(),
                         members,
-                        tracked: tracked::read(file, directive, directives, imported),
-                        on_master: on_master(directive),
+                        tracked: [
+                            tracked::read(file, directive, directives, imported),
+                            tracked::interfaces(directive, &own),
+                        ]
+                        .concat(),
+                        notify: notify::read(file, directive, None, directives, imported),
                     });
                 }
                 _ => {}
             }
         }
-        let protocol = vocabulary::report_unconsumed(file, directives, imported);
-        machine.protocol = protocol.iter().map(|line| (line.line, line.keyword().to_owned())).collect();
+        machine.blockers = vocabulary::report_unconsumed(file, directives, imported);
         Ok(machine)
     }
 
@@ -125,31 +126,31 @@ impl Machine {
         let named = |name: &String| self.instances.iter().find(|instance| instance.name == *name);
         let groups = self.together.iter().map(|together| {
             let instances: Vec<&Instance> = together.members.iter().filter_map(named).collect();
-            let own = instances.iter().flat_map(|instance| instance.on_master.clone());
-            let on_master = together.on_master.iter().cloned().chain(own).collect();
+            let notify = instances.iter().flat_map(|instance| &instance.notify).chain(&together.notify).collect();
             let tracked = instances.iter().flat_map(|instance| &instance.tracked).chain(&together.tracked).collect();
-            Group { name: together.name.clone(), instances, tracked, on_master }
+            Group { name: together.name.clone(), instances, tracked, notify }
         });
         let is_alone = |instance: &&Instance| !self.together.iter().any(|group| group.members.contains(&instance.name));
         let alone = self.instances.iter().filter(is_alone).map(|instance| Group {
             name: instance.name.clone(),
             instances: vec![instance],
             tracked: instance.tracked.iter().collect(),
-            on_master: instance.on_master.clone(),
+            notify: instance.notify.iter().collect(),
         });
         groups.chain(alone).filter(|group| !group.instances.is_empty()).collect()
     }
 }
 
 impl Instance {
-    fn read(file: &str, directive: &Directive, all: &[Directive], imported: &mut Imported) -> Self {
+    fn read(file: &str, directive: &Directive, all: &[Directive], imported: &mut Conversion) -> Self {
         let addresses = directive.listed("virtual_ipaddress").chain(directive.listed("virtual_ipaddress_excluded"));
         let interface = directive.word("interface");
         // Some configurations list the machine's own address as a peer.
         let own = directive.last("unicast_src_ip").map(Directive::value);
         let peers =
             directive.listed("unicast_peer").map(|line| line.consume(1).keyword()).filter(|peer| Some(*peer) != own);
-        interfaces(file, directive, interface.as_slice(), imported);
+        let priority = directive.read("priority", |word| word.parse::<u8>().ok()).map_or(100, i64::from);
+        let advertises_every = directive.last("advert_int").and_then(|line| tracked::seconds(line.value()));
         directive.flag("preempt");
         // keepalived ignores `nopreempt` in the initial state MASTER.
         let stays =
@@ -160,10 +161,15 @@ impl Instance {
         Self {
             line: directive.line,
             name: directive.value().to_owned(),
-            priority: directive.read("priority", |word| word.parse::<u8>().ok()).map_or(100, i64::from),
+            priority,
+            advertises_every: advertises_every.unwrap_or(Millis::from_secs(1)),
             addresses: addresses.map(|line| Virtual::read(file, line, interface, imported)).collect(),
-            tracked: tracked::read(file, directive, all, imported),
-            on_master: on_master(directive),
+            tracked: [
+                tracked::read(file, directive, all, imported),
+                tracked::interfaces(directive, interface.as_slice()),
+            ]
+            .concat(),
+            notify: notify::read(file, directive, Some(priority), all, imported),
             interface: interface.map(str::to_owned),
             routes: routes.collect(),
             preempts: (!stays).then(delay),
@@ -173,7 +179,7 @@ impl Instance {
 }
 
 /// Reports the notification target for the recipients, if any block sends mail.
-fn mail(file: &str, global: &Directive, all: &[Directive], imported: &mut Imported) {
+fn mail(file: &str, global: &Directive, all: &[Directive], imported: &mut Conversion) {
     let alerts = || all.iter().flat_map(|block| block.all("smtp_alert").chain(block.all("smtp_alert_vrrp")));
     let is_on = |alert: &Directive| matches!(alert.value(), "" | "on" | "true" | "yes");
     let Some(first) =
@@ -183,25 +189,5 @@ fn mail(file: &str, global: &Directive, all: &[Directive], imported: &mut Import
     };
     alerts().filter(|alert| is_on(alert)).for_each(|alert| _ = alert.consume(2));
     let recipients: Vec<&str> = global.listed("notification_email").map(|line| line.consume(1).keyword()).collect();
-    imported.note((file, first.line), ImportOutcome::ToFillIn, "notification_email", mail_target(&recipients));
-}
-
-/// Notes tracked interfaces other than the instances' own.
-fn interfaces(file: &str, directive: &Directive, own: &[&str], imported: &mut Imported) {
-    for other in directive.listed("track_interface").filter(|line| !own.contains(&line.consume(1).keyword())) {
-        let what = format!("track_interface {}", other.keyword());
-        imported.note((file, other.line), ImportOutcome::LeftOut, &what, UNWATCHED);
-    }
-}
-
-/// The scripts of `notify_master`. Also consumes scripts that only stop what those start, because a package does that too.
-fn on_master(directive: &Directive) -> Vec<(usize, String)> {
-    let scripts: Vec<_> =
-        directive.all("notify_master").map(|line| (line.line, line.consume(2).value().to_owned())).collect();
-    let is_started =
-        |unit| scripts.iter().any(|(_, script)| service_action(script) == Some(ServiceAction::Starts(unit)));
-    for line in directive.block.iter().filter(|line| line.keyword().starts_with("notify_")) {
-        line.consume(if stops(line.value()).is_some_and(is_started) { 2 } else { 0 });
-    }
-    scripts
+    imported.note((file, first.line), ImportOutcome::LeftOut, "notification_email", mail_target(&recipients));
 }

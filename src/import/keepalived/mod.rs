@@ -3,7 +3,7 @@
 //! - `expand`, `syntax`: the preprocessor and the parser. A parsed line records which of its words were consumed.
 //! - `machine`: one machine's configuration.
 //! - `address`: virtual addresses and routes.
-//! - `tracked`: tracked scripts and processes.
+//! - `tracked`: tracked scripts, processes and interfaces. `notify`: notify scripts. `script`: their command lines.
 //! - `differences`: differences between two machines' files.
 //! - `vocabulary`: known keywords, and notes for those without an equivalent.
 
@@ -11,6 +11,8 @@ mod address;
 mod differences;
 mod expand;
 mod machine;
+mod notify;
+mod script;
 mod syntax;
 mod tracked;
 mod vocabulary;
@@ -19,9 +21,7 @@ use std::collections::BTreeSet;
 
 pub use self::expand::uncommented;
 use self::machine::{Group, Instance, Machine};
-use self::tracked::Tracked;
-use super::command::{ServiceAction, service_action};
-use super::draft::{Draft, DraftSpec, ImportOutcome, Imported, Part, sanitize_name, unique_name};
+use super::draft::{Conversion, Draft, DraftSpec, ImportOutcome, Part, sanitize_name, unique_name};
 use super::route::Route;
 use super::{ImportOptions, Source, Unread, limit};
 use crate::package::{Millis, NodeName};
@@ -40,8 +40,15 @@ pub const BLOCKS: &[&str] = &[
 /// The `router_id` in keepalived's sample configuration.
 const SAMPLE_ID: &str = "LVS_DEVEL";
 
-pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
-    let mut imported = Imported::default();
+/// One machine's version of a package.
+struct Member<'m> {
+    node: &'m str,
+    machine: &'m Machine,
+    group: Group<'m>,
+}
+
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Conversion, Unread> {
+    let mut imported = Conversion::default();
     let mut machines = Vec::new();
     for (index, source) in sources.iter().enumerate() {
         let hosts = syntax::hosts(&source.text);
@@ -57,32 +64,40 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
             machines.push(Machine::read(&source.name, host_condition, &directives, &mut imported)?);
         }
     }
-    vocabulary::report_protocol(&machines, &mut imported);
     report_unknown_hosts(sources, &machines, &mut imported);
     if machines.iter().all(|machine| machine.instances.is_empty()) {
+        for machine in &machines {
+            for blocker in &machine.blockers {
+                imported.note((&machine.file, blocker.line), ImportOutcome::LeftOut, &blocker.what, blocker.why);
+            }
+        }
         return Ok(imported);
     }
     let names = names(&machines, options, &mut imported);
     // A group normally appears in every machine's file. The package is generated from its first appearance.
-    let mut done: Vec<(&Machine, Group<'_>)> = Vec::new();
-    for machine in &machines {
+    let mut packages: Vec<Vec<Member<'_>>> = Vec::new();
+    for (machine, node) in machines.iter().zip(&names) {
         for group in machine.groups() {
-            let is_same = |(_, known): &&(&Machine, Group<'_>)| {
-                known.addresses().any(|(_, known)| group.addresses().any(|(_, address)| address.is_same(known)))
+            let is_same = |members: &&mut Vec<Member<'_>>| {
+                members[0]
+                    .group
+                    .addresses()
+                    .any(|(_, known)| group.addresses().any(|(_, address)| address.is_same(known)))
             };
-            if let Some((first, known)) = done.iter().find(is_same) {
-                differences::note((first, known), (machine, &group), &mut imported);
-                continue;
+            match packages.iter_mut().find(is_same) {
+                Some(members) => members.push(Member { node, machine, group }),
+                None => packages.push(vec![Member { node, machine, group }]),
             }
-            let ranked = ranked(&machines, &names, &group);
-            let spec = DraftSpec {
-                nodes: order(&ranked, &names, options),
-                placement: failback(&ranked, &mut imported),
-                ..DraftSpec::default()
-            };
-            package(machine, &group, spec, options, &mut imported);
-            done.push((machine, group));
         }
+    }
+    for members in &packages {
+        let ranked = ranked(&machines, &names, &members[0].group);
+        let spec = DraftSpec {
+            nodes: order(&ranked, &names, options),
+            placement: failback(&ranked, notify::units(members).is_none(), &mut imported),
+            ..DraftSpec::default()
+        };
+        package(members, spec, options, &mut imported);
     }
     Ok(imported)
 }
@@ -110,7 +125,7 @@ fn hosts_to_evaluate(
 }
 
 /// Notes `@HOST` conditions that match none of the machines.
-fn report_unknown_hosts(sources: &[Source], machines: &[Machine], imported: &mut Imported) {
+fn report_unknown_hosts(sources: &[Source], machines: &[Machine], imported: &mut Conversion) {
     let is_known = |host: &str| machines.iter().any(|machine| machine.host_condition.as_deref() == Some(host));
     for source in sources {
         let hosts = syntax::hosts(&source.text);
@@ -126,7 +141,7 @@ fn report_unknown_hosts(sources: &[Source], machines: &[Machine], imported: &mut
 }
 
 /// Chooses a node name for each machine.
-fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Imported) -> Vec<String> {
+fn names(machines: &[Machine], options: &ImportOptions, imported: &mut Conversion) -> Vec<String> {
     let ids: Vec<Option<&str>> = machines.iter().map(|machine| machine.id.as_deref()).collect();
     let mut names: Vec<String> = Vec::new();
     for (index, machine) in machines.iter().enumerate() {
@@ -206,10 +221,16 @@ fn order(ranked: &[Ranked<'_>], names: &[String], options: &ImportOptions) -> Ve
 }
 
 /// Preemption becomes failback. Only a machine with a higher priority than another can preempt.
-fn failback(ranked: &[Ranked<'_>], imported: &mut Imported) -> Vec<(&'static str, toml::Value)> {
+fn failback(ranked: &[Ranked<'_>], has_hooks: bool, imported: &mut Conversion) -> Vec<(&'static str, toml::Value)> {
     let lowest = ranked.last().map(|(.., instance)| instance.priority).filter(|_| ranked.len() > 1);
     let mut higher = ranked.iter().filter(|(.., instance)| Some(instance.priority) != lowest);
-    let Some((best, _, Instance { preempts, .. })) = higher.next() else { return Vec::new() };
+    let Some((best, machine, Instance { line, name, preempts, advertises_every, .. })) = higher.next() else {
+        return Vec::new();
+    };
+    if preempts.is_some() {
+        let why = "failback waits until the package has not moved for a minute";
+        imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("failback of {name}"), why);
+    }
     for (_, machine, instance) in higher.filter(|(.., instance)| instance.preempts != *preempts) {
         let why = format!("a package has one failback setting, which was taken from {best}");
         imported.note(
@@ -219,7 +240,10 @@ fn failback(ranked: &[Ranked<'_>], imported: &mut Imported) -> Vec<(&'static str
             why,
         );
     }
+    // A returning machine stays BACKUP for three advertisements, in which a script's replica may be catching up.
+    let as_backup = if has_hooks { advertises_every.0.saturating_mul(3) } else { 0 };
     let keys = |delay: Millis| {
+        let delay = Millis(delay.0.saturating_add(as_backup));
         vec![("failback", "automatic".into()), ("failback_after", delay.max(Millis(1000)).to_string().into())]
     };
     preempts.map(keys).unwrap_or_default()
@@ -230,12 +254,12 @@ fn add_addresses(
     file: &str,
     instances: &[&Instance],
     options: &ImportOptions,
-    resources: &mut Vec<Part>,
-    imported: &mut Imported,
+    spec: &mut DraftSpec,
+    imported: &mut Conversion,
 ) {
     for address in instances.iter().flat_map(|instance| &instance.addresses) {
         let device = address.device.as_ref().or(options.device.as_ref()).cloned();
-        resources.push(Part::ip("ip", address.text.as_str(), device).with_some("label", address.label.clone()));
+        spec.resources.push(Part::ip("ip", address.text.as_str(), device).with_some("label", address.label.clone()));
     }
     for Instance { line, name, interface, preempts, .. } in instances {
         if *preempts != instances[0].preempts {
@@ -243,110 +267,46 @@ fn add_addresses(
                  one: check `failback`";
             imported.note((file, *line), ImportOutcome::Differs, &format!("preemption of {name}"), why);
         }
-        let is_unused = |name: &&String| resources.iter().all(|part| part.text("device") != Some(name));
+        let is_unused = |name: &&String| spec.resources.iter().all(|part| part.text("device") != Some(name));
         if let Some(name) = interface.as_ref().filter(is_unused) {
             imported.note((file, *line), ImportOutcome::Differs, &format!("interface {name}"), machine::UNWATCHED);
         }
     }
     for (line, text, route) in instances.iter().flat_map(|instance| &instance.routes) {
-        let (outcome, why) = match route.as_ref().is_some_and(|route| route.add_to(resources)) {
-            true => (ImportOutcome::Differs, Route::DIFFERS),
-            false => (ImportOutcome::LeftOut, Route::UNSUPPORTED),
-        };
-        imported.note((file, *line), outcome, &format!("virtual_routes {text}"), why);
+        let what = format!("virtual_routes {text}");
+        match route.as_ref().is_some_and(|route| route.add_to(&mut spec.resources)) {
+            true => imported.note((file, *line), ImportOutcome::Differs, &what, Route::DIFFERS),
+            false => spec.must_resolve((file, *line), &what, Route::UNSUPPORTED),
+        }
     }
 }
 
-/// The translation of a group's tracked scripts and processes.
-#[derive(Default)]
-struct TrackedChecks<'t> {
-    resources: Vec<Part>,
-    /// Services that run and are checked on every node.
-    services: Vec<&'t str>,
-    /// Health checks for services that run only on the owner.
-    checks: Vec<(&'t str, toml::Table)>,
-}
-
-fn translate_tracked<'t>(
-    file: &str,
-    all: &[&'t Tracked],
-    started: &[&'t str],
-    imported: &mut Imported,
-) -> TrackedChecks<'t> {
-    let mut result = TrackedChecks::default();
-    let mut seen: Vec<&str> = Vec::new();
-    for tracked in all {
-        if seen.contains(&tracked.name.as_str()) {
-            continue;
-        }
-        seen.push(&tracked.name);
-        // A service that runs only on the owner must not be checked on the standbys.
-        let Some(service) = tracked.tested_service(started) else {
-            result.resources.push(tracked.part(file, imported));
-            result.services.extend(tracked.service());
-            continue;
-        };
-        if result.checks.iter().any(|(known, _)| *known == service) {
-            let why = format!("{service} already has a health check and can have only one: combine both in one script");
-            imported.note((file, tracked.line), ImportOutcome::ToFillIn, &tracked.name, why);
-        } else if let Some(check) = tracked.check_of(file, service, imported) {
-            result.checks.push((service, check));
+fn package(members: &[Member<'_>], mut spec: DraftSpec, options: &ImportOptions, imported: &mut Conversion) {
+    let Member { machine, group, .. } = &members[0];
+    for later in &members[1..] {
+        differences::note((machine, group), (later.machine, &later.group), &mut spec, imported);
+    }
+    for Member { machine, group, .. } in members {
+        for blocker in machine.blockers.iter().filter(|blocker| blocker.affects(group)) {
+            spec.must_resolve((&machine.file, blocker.line), &blocker.what, blocker.why);
         }
     }
-    result
-}
-
-fn package(machine: &Machine, group: &Group<'_>, spec: DraftSpec, options: &ImportOptions, imported: &mut Imported) {
-    let Group { name, instances, tracked, on_master } = group;
-    let takeovers: Vec<_> = on_master.iter().map(|(line, script)| (*line, script, service_action(script))).collect();
-    let started = takeovers.iter().filter_map(|(.., does)| match does {
-        Some(ServiceAction::Starts(service)) => Some(*service),
-        Some(ServiceAction::Restarts(_)) | None => None,
-    });
-    let TrackedChecks { mut resources, mut services, checks } =
-        translate_tracked(&machine.file, tracked, &started.collect::<Vec<_>>(), imported);
-    for (line, script, does) in &takeovers {
-        if let Some(ServiceAction::Restarts(service)) = does {
-            if !services.contains(service) {
-                resources.push(Part::checks_unit(service));
-                services.push(*service);
-            }
-            let why = "pkgctl only checks this service, and does not restart or reload it when the address moves. \
-                 Enable it on every node, and make it listen on all addresses, or set net.ipv4.ip_nonlocal_bind=1";
-            imported.note((&machine.file, *line), ImportOutcome::Differs, &format!("notify_master {script}"), why);
+    let units = notify::units(members);
+    let checks = tracked::translate(members, units.as_deref().unwrap_or_default(), &mut spec, imported);
+    add_addresses(&machine.file, &group.instances, options, &mut spec, imported);
+    if units.is_none() {
+        notify::add_hooks(members, &mut spec, imported);
+    }
+    for notify in group.notify.iter().filter(|_| units.is_some()) {
+        let Some(unit) = notify.started_unit() else { continue };
+        if imported.packages.iter().any(|package| package.has_unit(unit)) {
+            let why = "another package contains this unit, which can belong to only one: remove it from one of them";
+            spec.must_resolve((&machine.file, notify.line), &notify.what, why);
+        }
+        let check = checks.iter().find(|(service, _)| *service == unit).map(|(_, check)| check.clone());
+        if spec.resources.iter().all(|part| part.text("unit") != Some(unit)) {
+            spec.resources.push(Part::new("systemd", unit).with("unit", unit).with_some("check", check));
         }
     }
-    add_addresses(&machine.file, instances, options, &mut resources, imported);
-    for (line, script, does) in takeovers {
-        let (at, what) = ((machine.file.as_str(), line), format!("notify_master {script}"));
-        match does {
-            Some(ServiceAction::Starts(unit)) => {
-                if let Some(other) = imported.packages.iter().find(|package| package.has_unit(unit)) {
-                    let why = format!(
-                        "package {} already contains {unit}, and a unit can belong to only one package: remove it \
-                         from one of them",
-                        other.name
-                    );
-                    imported.note(at, ImportOutcome::ToFillIn, &what, why);
-                }
-                let check = checks.iter().find(|(service, _)| *service == unit).map(|(_, check)| check.clone());
-                if !resources.iter().any(|part| part.kind == "systemd" && part.name == sanitize_name(unit)) {
-                    resources.push(Part::new("systemd", unit).with("unit", unit).with_some("check", check));
-                }
-            }
-            Some(ServiceAction::Restarts(_)) => {}
-            None => {
-                let mut why =
-                    "add what this script starts to the package, as a systemd, program or script resource below the \
-                     address"
-                        .to_owned();
-                if !tracked.is_empty() {
-                    why += ". If a tracking script above tests that service, make it the health check of the new \
-                         resource; otherwise it always fails on a standby";
-                }
-                imported.note(at, ImportOutcome::LeftOut, &what, why);
-            }
-        }
-    }
-    imported.packages.push(Draft::new(name, DraftSpec { resources, ..spec }));
+    imported.packages.push(Draft::new(&group.name, spec));
 }

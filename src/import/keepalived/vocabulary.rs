@@ -1,21 +1,53 @@
 //! The keywords of keepalived.conf(5), and notes for those that have no equivalent in pkgctl.
 
-use std::collections::BTreeSet;
-
-use super::machine::Machine;
+use super::machine::Group;
 use super::syntax::Directive;
-use crate::import::draft::{ImportOutcome, Imported};
+use crate::import::draft::{Conversion, ImportOutcome};
 
-/// The note for mail settings that have no effect.
-const NO_MAIL: &str = "the file has no notification_email, or does not enable smtp_alert: for notifications, add a \
-     [[notify]] target to agent.toml";
-const NO_NAMESPACE: &str = "pkgctl adds addresses only in the host's network namespace";
+const NO_NAMESPACE: &str = "pkgctl adds addresses only in the host's network namespace: run the service there";
 const NO_BALANCER: &str = "IPVS load balancing is out of scope: keep keepalived for that, or use a load balancer";
 const AT_BOOT: &str = "this is removed when keepalived stops: configure it at boot on this machine";
-const NO_NOTIFY_SCRIPT: &str = "add what this starts or stops to the package as a resource. For notifications, add a [[notify]] target to \
-     agent.toml";
+const NO_NOTIFY_SCRIPT: &str =
+    "pkgctl does not send these events: use the `hooks` of a script resource, or a [[notify]] target in agent.toml";
 const OWN_MAC: &str = "pkgctl uses the interface's own MAC address and announces the IP address when it moves";
 const NO_ROUTING_RULES: &str = "routing rules are not imported: configure them at boot on every node";
+const NO_INCLUDE: &str = "included files are not read: replace this line with their contents and import again";
+
+/// The unsupported keywords whose loss could cause an outage.
+const BLOCKING: &[&str] = &[
+    "net_namespace",
+    "notify_fifo",
+    "notify_fifo_script",
+    "startup_script",
+    "static_ipaddress",
+    "static_routes",
+    "static_rules",
+    "track_bfd",
+    "track_file",
+    "virtual_rules",
+    "virtual_server",
+    "vrrp_notify_fifo",
+    "vrrp_notify_fifo_script",
+    "full_command",
+    "param_match",
+    "quorum",
+];
+
+/// A setting that the operator must resolve.
+#[derive(Debug)]
+pub struct Blocker {
+    pub line: usize,
+    pub what: String,
+    pub why: &'static str,
+    /// The instance or sync group that contains it.
+    within: Option<String>,
+}
+
+impl Blocker {
+    pub fn affects(&self, group: &Group<'_>) -> bool {
+        self.within.as_ref().is_none_or(|name| group.name == *name || group.instances.iter().any(|it| it.name == *name))
+    }
+}
 
 /// The keywords of one kind of block. A trailing `*` matches any suffix.
 struct Vocabulary {
@@ -64,7 +96,7 @@ const FILE: Vocabulary = Vocabulary {
 };
 
 const GLOBAL: Vocabulary = Vocabulary {
-    read: &["router_id", "script_user"],
+    read: &["router_id"],
     protocol: &[
         "bfd_*",
         "checker_*",
@@ -84,11 +116,12 @@ const GLOBAL: Vocabulary = Vocabulary {
         "nftables*",
         "no_checker_emails",
         "no_email_faults",
-        "notification_email_from",
+        "notification_email*",
         "process_*",
         "random_seed",
         "reload_*",
         "rs_init_notifies",
+        "script_user",
         "smtp_*",
         "snmp_*",
         "startup_script_timeout",
@@ -103,10 +136,8 @@ const GLOBAL: Vocabulary = Vocabulary {
         ("lvs_notify_fifo", NO_NOTIFY_SCRIPT),
         ("lvs_sync_daemon", NO_BALANCER),
         ("net_namespace", NO_NAMESPACE),
-        ("notification_email", NO_MAIL),
         ("notify_fifo", NO_NOTIFY_SCRIPT),
         ("notify_fifo_script", NO_NOTIFY_SCRIPT),
-        ("smtp_alert", NO_MAIL),
         ("startup_script", "run it from a systemd unit at boot"),
         ("shutdown_script", "run it from a systemd unit at shutdown"),
         ("vrrp_notify_fifo", NO_NOTIFY_SCRIPT),
@@ -118,7 +149,11 @@ const INSTANCE: Vocabulary = Vocabulary {
     read: &[
         "interface",
         "nopreempt",
+        "notify",
+        "notify_backup",
+        "notify_fault",
         "notify_master",
+        "notify_stop",
         "preempt",
         "preempt_delay",
         "priority",
@@ -150,6 +185,7 @@ const INSTANCE: Vocabulary = Vocabulary {
         "old_unicast_checksum",
         "promote_secondaries",
         "skip_check_adv_addr",
+        "smtp_alert",
         "state",
         "strict_mode",
         "track_src_ip",
@@ -167,7 +203,6 @@ const INSTANCE: Vocabulary = Vocabulary {
             "in pkgctl the owner accepts traffic for the address: block unwanted traffic with a firewall rule",
         ),
         ("notify*", NO_NOTIFY_SCRIPT),
-        ("smtp_alert", NO_MAIL),
         ("track_bfd", "pkgctl does not support BFD: add a health check that probes a host behind that neighbour"),
         (
             "track_file",
@@ -183,20 +218,29 @@ const INSTANCE: Vocabulary = Vocabulary {
 };
 
 const SYNC_GROUP: Vocabulary = Vocabulary {
-    read: &["group", "notify_master", "track_interface", "track_process", "track_script"],
-    protocol: &["global_tracking", "notify_priority_changes", "sync_group_tracking_weight"],
+    read: &[
+        "group",
+        "notify",
+        "notify_backup",
+        "notify_fault",
+        "notify_master",
+        "notify_stop",
+        "track_interface",
+        "track_process",
+        "track_script",
+    ],
+    protocol: &["global_tracking", "notify_priority_changes", "smtp_alert", "sync_group_tracking_weight"],
     unsupported: INSTANCE.unsupported,
 };
 
 /// `vrrp_script` and `vrrp_track_process`.
 const TRACKED: Vocabulary = Vocabulary {
     read: &["fall", "interval", "process", "script", "timeout", "user", "weight"],
-    protocol: &[],
+    protocol: &["init_fail"],
     unsupported: &[
         ("delay", ONLY_ACTIVE),
         ("fork_delay", ONLY_ACTIVE),
         ("full_command", ONLY_ACTIVE),
-        ("init_fail", "a resource is never healthy before its check has passed once"),
         ("param_match", ONLY_ACTIVE),
         ("quorum", ONLY_ACTIVE),
         ("quorum_max", ONLY_ACTIVE),
@@ -205,7 +249,7 @@ const TRACKED: Vocabulary = Vocabulary {
     ],
 };
 const ONLY_ACTIVE: &str =
-    "the check tests only whether the unit is active: process counts, command lines and delays are not checked";
+    "the check tests only whether a process has that name: add counts, arguments and delays to the check";
 
 /// For lists, and for blocks after keywords that take none.
 const NOTHING: Vocabulary = Vocabulary { read: &[], protocol: &[], unsupported: &[] };
@@ -244,31 +288,24 @@ impl Vocabulary {
     }
 }
 
-/// Reports every line and word that the translation has not consumed, except for protocol settings, which are returned.
-pub fn report_unconsumed<'d>(file: &str, directives: &'d [Directive], imported: &mut Imported) -> Vec<&'d Directive> {
-    let mut protocol: Vec<&Directive> = Vec::new();
-    directives.iter().for_each(|directive| report_directive(file, directive, &FILE, &mut protocol, imported));
-    protocol
-}
-
-/// Reports the protocol settings of all files in one note.
-pub fn report_protocol(machines: &[Machine], imported: &mut Imported) {
-    let words: BTreeSet<&str> =
-        machines.iter().flat_map(|machine| &machine.protocol).map(|(_, word)| word.as_str()).collect();
-    let first = machines.iter().find_map(|machine| Some((machine.file.as_str(), machine.protocol.first()?.0)));
-    if let Some(at) = first {
-        let what = words.into_iter().collect::<Vec<_>>().join(", ");
-        let why = "VRRP and keepalived settings that do not apply to pkgctl";
-        imported.note(at, ImportOutcome::LeftOut, &what, why);
+/// Reports every line and word that the translation has not consumed, except for blockers, which are returned.
+pub fn report_unconsumed(file: &str, directives: &[Directive], imported: &mut Conversion) -> Vec<Blocker> {
+    let mut all = Vec::new();
+    for directive in directives {
+        let mut blockers = Vec::new();
+        report_directive(file, directive, &FILE, &mut blockers, imported);
+        let within = matches!(directive.keyword(), "vrrp_instance" | "vrrp_sync_group").then(|| directive.value());
+        all.extend(blockers.into_iter().map(|blocker| Blocker { within: within.map(str::to_owned), ..blocker }));
     }
+    all
 }
 
-fn report_directive<'d>(
+fn report_directive(
     file: &str,
-    line: &'d Directive,
+    line: &Directive,
     known: &Vocabulary,
-    protocol: &mut Vec<&'d Directive>,
-    imported: &mut Imported,
+    blockers: &mut Vec<Blocker>,
+    imported: &mut Conversion,
 ) {
     let (at, what) = ((file, line.line), line.words.join(" "));
     if line.rest().len() < line.words.len() {
@@ -282,11 +319,10 @@ fn report_directive<'d>(
             "vrrp_script" | "vrrp_track_process" => &TRACKED,
             _ => &NOTHING,
         };
-        return line.block.iter().for_each(|inner| report_directive(file, inner, within, protocol, imported));
+        return line.block.iter().for_each(|inner| report_directive(file, inner, within, blockers, imported));
     }
     if matches!(line.keyword(), "include" | "includer" | "includem" | "includew" | "includeb" | "includea") {
-        let why = "included files are not read: replace this line with their contents and import again";
-        return imported.note(at, ImportOutcome::ToFillIn, &what, why);
+        return blockers.push(Blocker { line: line.line, what, why: NO_INCLUDE, within: None });
     }
     match known.meaning(line.keyword()) {
         Meaning::Read => imported.note(
@@ -295,7 +331,10 @@ fn report_directive<'d>(
             &what,
             "it is invalid, overridden, or used by nothing that is imported",
         ),
-        Meaning::Protocol => protocol.push(line),
+        Meaning::Protocol => imported.no_effect(at, &what),
+        Meaning::Unsupported(why) if BLOCKING.contains(&line.keyword()) => {
+            blockers.push(Blocker { line: line.line, what, why, within: None });
+        }
         Meaning::Unsupported(why) => imported.note(at, ImportOutcome::LeftOut, &what, why),
         Meaning::Unknown => imported.unknown(at, &line.words, &known.words()),
     }

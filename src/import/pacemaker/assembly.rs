@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Model;
 use super::cib::id;
 use super::grouping::Group;
-use super::resources::{Outcome, Shape};
+use super::resources::{Outcome, STORAGE, Shape};
+use crate::import::command::is_active;
 use crate::import::draft::{Draft, DraftSpec, Part, sanitize_name, unique_name};
 use crate::import::route::Route;
-
-/// Without a constraint, kinds start in this order, and before all others.
-const STORAGE: [&str; 5] = ["drbd", "volume_group", "filesystem", "network_mount", "bind_mount"];
 
 pub fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
     let mut names = BTreeSet::new();
@@ -40,15 +38,32 @@ fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft],
         let member = &model.resources.members[member];
         let runner = group.clones.iter().find(|(clone, runner)| *clone == member.unit && *runner != index);
         match (&member.outcome, runner.map(|(_, runner)| &earlier[*runner].name)) {
+            (Outcome::Part(part), _) if part.every_node => spec.resources.push(part.clone()),
             (Outcome::Part(part), None) if part.has_processes() => {
                 spec.resources.push(Part { every_node: true, ..part.clone() })
             }
             (Outcome::Part(part), Some(runner)) if part.has_processes() => {
-                let unit = part.text("unit");
-                let check = if unit.is_some() { "only checks it" } else { "does not check it; add a health check" };
-                let why = format!("package {runner} runs this clone, and {} {check}", name(model, group));
-                model.cib.differs(member.element, id(member.element), why);
-                spec.resources.extend(unit.map(Part::checks_unit));
+                let what = format!("{} (run by {runner}, needed by {})", id(member.element), name(model, group));
+                if let Some(unit) = part.text("unit") {
+                    model.cib.differs(
+                        member.element,
+                        &what,
+                        "one package runs this clone and the others only check it, so halting that package stops the \
+                         service for all of them",
+                    );
+                    let mut check = part
+                        .keys
+                        .iter()
+                        .find(|(key, _)| *key == "check")
+                        .and_then(|(_, check)| check.as_table().cloned())
+                        .unwrap_or_default();
+                    check.entry("command").or_insert(is_active(unit).into());
+                    spec.resources.push(Part::placeholder(unit, None, check));
+                } else {
+                    let why = "another package runs this clone, so this one would stay on a node where it has failed: \
+                         add a `check` with `tcp` or `http`";
+                    model.cib.must_resolve(model.resources.units[group.units[0]].element, member.element, &what, why);
+                }
             }
             (Outcome::Part(_) | Outcome::Route(_), _) => {
                 model.cib.omit(
@@ -80,8 +95,11 @@ fn add_members(model: &Model<'_>, group: &Group, spec: &mut DraftSpec) {
             model.cib.omit(member.element, id(member.element), Route::UNSUPPORTED);
             spec.lacks.push(id(member.element).to_owned());
         }
-        if member.kind() == Some("drbd") && !name_drbd_device(&mut spec.resources) {
-            let why = "the CIB does not name its device, so /dev/drbd0 is assumed: set `device` to the output of `drbdadm sh-dev`";
+        if member.kind() == Some("drbd")
+            && (assume_first_drbd_device(model, &mut spec.resources) || !name_drbd_device(&mut spec.resources))
+        {
+            let why = "the CIB does not give its device number, so /dev/drbd0 is assumed. If `drbdadm sh-dev` shows \
+                 another, pkgctl refuses to promote it until you correct `device`";
             model.cib.differs(member.element, id(member.element), why);
         }
     }
@@ -89,6 +107,21 @@ fn add_members(model: &Model<'_>, group: &Group, spec: &mut DraftSpec) {
 
 fn is_on_drbd(part: &Part) -> bool {
     part.kind == "filesystem" && part.text("device").is_some_and(|path| path.starts_with("/dev/drbd"))
+}
+
+/// Replaces udev's link to the cluster's only DRBD resource by the default device, and returns whether it did. A wrong number
+/// cannot mount other data, because the replica compares it with DRBD's configuration before a promotion.
+fn assume_first_drbd_device(model: &Model<'_>, parts: &mut [Part]) -> bool {
+    let is_only = model.resources.members.iter().filter(|member| member.kind() == Some("drbd")).count() == 1;
+    let Some(resource) = parts.iter().find_map(|part| part.text("resource")).filter(|_| is_only) else { return false };
+    let link = format!("/dev/drbd/by-res/{resource}");
+    let is_link = |path: &str| matches!(path.strip_prefix(&link), Some("" | "/0"));
+    let mut keys = parts.iter_mut().flat_map(|part| &mut part.keys);
+    let Some((_, device)) = keys.find(|(key, path)| *key == "device" && path.as_str().is_some_and(is_link)) else {
+        return false;
+    };
+    *device = "/dev/drbd0".into();
+    true
 }
 
 /// Copies the device from the filesystem to the `drbd` resource. False if no filesystem names one.

@@ -8,11 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roxmltree::{Document, Node};
 
+use super::options::former_name;
 use super::values::score;
 use crate::import::Unread;
-use crate::import::draft::{ImportOutcome, Note};
+use crate::import::draft::{Conversion, DraftSpec, ImportOutcome, Note};
 
 pub type Element<'d> = Node<'d, 'd>;
+
+/// Elements that contain settings.
+pub const SETS: [&str; 4] = ["instance_attributes", "meta_attributes", "utilization", "cluster_property_set"];
+/// This set of cluster properties overrides all others, whatever their scores.
+const BOOTSTRAP_OPTIONS: &str = "cib-bootstrap-options";
 
 pub struct Cib<'d> {
     file: &'d str,
@@ -24,6 +30,10 @@ pub struct Cib<'d> {
     /// Elements that are accounted for with all their content.
     covered: RefCell<BTreeSet<u32>>,
     notes: RefCell<Vec<Note>>,
+    /// Differences that must be resolved, by the top-level resource that they affect.
+    unresolved: RefCell<BTreeMap<u32, Vec<Note>>>,
+    /// The line and text of each setting without effect.
+    without_effect: RefCell<BTreeSet<(usize, String)>>,
 }
 
 /// An element's `id`.
@@ -40,6 +50,18 @@ pub fn is_conditional(set: Element<'_>) -> bool {
     children(set, "rule").next().is_some()
 }
 
+/// `OWNER NAME=VALUE`, where the owner is the resource, operation, node or constraint that has the setting.
+pub fn describe(element: Element<'_>, name: &str, value: &str) -> String {
+    let is_owner = |one: &Element<'_>| {
+        let tag = one.tag_name().name();
+        one.has_attribute("id") && !SETS.contains(&tag) && !matches!(tag, "nvpair" | "operations")
+    };
+    match element.ancestors().find(is_owner) {
+        Some(owner) => format!("{} {name}={value}", owner.attribute("uname").unwrap_or(id(owner))),
+        None => format!("{name}={value}"),
+    }
+}
+
 impl<'d> Cib<'d> {
     pub fn new(file: &'d str, document: &'d Document<'d>) -> Self {
         let top = document.root_element();
@@ -53,6 +75,8 @@ impl<'d> Cib<'d> {
             consumed: RefCell::default(),
             covered: RefCell::default(),
             notes: RefCell::default(),
+            unresolved: RefCell::default(),
+            without_effect: RefCell::default(),
         }
     }
 
@@ -86,7 +110,7 @@ impl<'d> Cib<'d> {
         self.consumed.borrow_mut().entry(element.id().get()).or_default();
     }
 
-    /// Marks an element and its content as having no effect.
+    /// Marks an element and its content as accounted for.
     pub fn cover(&self, element: Element<'d>) {
         self.covered.borrow_mut().insert(element.id().get());
     }
@@ -110,12 +134,23 @@ impl<'d> Cib<'d> {
 
     /// The unconditional settings in the `tag` sets of `owners`. Earlier owners win, then higher scores, then earlier sets.
     pub fn settings(&'d self, owners: impl IntoIterator<Item = Element<'d>>, tag: &'static str) -> Settings<'d> {
+        self.settings_where(owners, tag, |_| None)
+    }
+
+    /// Like [`Self::settings`], with the sets whose rule holds. `holds` returns `None` for a rule that it cannot evaluate.
+    pub fn settings_where(
+        &'d self,
+        owners: impl IntoIterator<Item = Element<'d>>,
+        tag: &'static str,
+        holds: impl Fn(Element<'d>) -> Option<bool>,
+    ) -> Settings<'d> {
+        let applies = |rule| holds(rule).inspect(|_| self.cover(rule)) == Some(true);
         let mut pairs = Vec::new();
         for owner in owners {
             let sets = children(owner, tag).filter_map(|set| self.resolve(set));
-            let sets = sets.filter(|set| !is_conditional(*set));
+            let sets = sets.filter(|set| children(*set, "rule").all(applies));
             let mut sets: Vec<_> = sets.map(|set| (self.read(set, "score", score).unwrap_or(0), set)).collect();
-            sets.sort_by_key(|(score, _)| Reverse(*score));
+            sets.sort_by_key(|(score, set)| (id(*set) != BOOTSTRAP_OPTIONS, Reverse(*score)));
             let all = sets.iter().flat_map(|(_, set)| set.descendants()).filter(|pair| pair.has_tag_name("nvpair"));
             pairs.extend(all.filter_map(|pair| {
                 let value = self.resolve(pair)?;
@@ -143,15 +178,51 @@ impl<'d> Cib<'d> {
         self.cover(element);
     }
 
+    /// Reports a difference that makes `init` refuse the package of `resource`.
+    pub fn must_resolve(&self, resource: Element<'d>, element: Element<'d>, what: &str, why: &str) {
+        let is_top = |one: &Element<'d>| one.parent().is_some_and(|parent| parent.has_tag_name("resources"));
+        let top = resource.ancestors().find(is_top).unwrap_or(resource);
+        let note = Note::new((self.file, self.line(element)), ImportOutcome::LeftOut, what, why);
+        self.unresolved.borrow_mut().entry(top.id().get()).or_default().push(note);
+    }
+
+    /// Reports a constraint that `resource` relies on as not imported.
+    pub fn omit_mandatory(&self, resource: Element<'d>, constraint: Element<'d>, why: &str) {
+        self.must_resolve(resource, constraint, id(constraint), why);
+        self.cover(constraint);
+    }
+
+    /// Moves the unresolved differences of a top-level resource to its package.
+    pub fn move_unresolved(&self, top: Element<'d>, spec: &mut DraftSpec) {
+        for note in self.unresolved.borrow_mut().remove(&top.id().get()).unwrap_or_default() {
+            spec.must_resolve((self.file, note.line), &note.what, note.why);
+        }
+    }
+
+    pub fn no_effect(&self, element: Element<'d>, what: String) {
+        self.without_effect.borrow_mut().insert((self.line(element), what));
+    }
+
+    /// Records an element and its content as having no effect.
+    pub fn ignore(&self, element: Element<'d>) {
+        self.no_effect(element, format!("{} {}", element.tag_name().name(), id(element)).trim_end().to_owned());
+        self.cover(element);
+    }
+
     /// Refuses the file at `element` if there are more than `limit` of something.
     pub fn limit(&self, element: Element<'d>, count: usize, limit: usize, of: &str) -> Result<(), Unread> {
         crate::import::limit((self.file, self.line(element)), count, limit, of)
     }
 
-    pub fn into_notes(self) -> Vec<Note> {
-        let mut notes = self.notes.into_inner();
+    /// Hands over the notes. An unresolved difference of a resource that is in no package becomes an ordinary note.
+    pub fn finish(&self, imported: &mut Conversion) {
+        let mut notes = self.notes.take();
+        notes.extend(self.unresolved.take().into_values().flatten());
         notes.sort_by_key(|note| note.line);
-        notes
+        imported.notes.extend(notes);
+        for (line, what) in self.without_effect.take() {
+            imported.no_effect((self.file, line), &what);
+        }
     }
 }
 
@@ -162,9 +233,15 @@ pub struct Settings<'d> {
 }
 
 impl<'d> Settings<'d> {
+    /// The values of a setting, in order of precedence. Its current name overrides its former one.
+    fn values(&self, name: &str) -> impl Iterator<Item = Element<'d>> {
+        let names = [name].into_iter().chain(former_name(name));
+        names.flat_map(|name| self.pairs.iter().filter(move |(known, _)| *known == name).map(|(_, pair)| *pair))
+    }
+
     /// Parses the effective value. If it is valid, consumes it and the values that it overrides.
     pub fn read<T>(&self, name: &str, parse: impl Fn(&'d str) -> Option<T>) -> Option<T> {
-        let mut pairs = self.pairs.iter().filter(|(known, _)| *known == name).map(|(_, pair)| *pair);
+        let mut pairs = self.values(name);
         let value = self.cib.read(pairs.next()?, "value", parse)?;
         pairs.for_each(|overridden| self.cib.cover(overridden));
         Some(value)
@@ -181,13 +258,17 @@ impl<'d> Settings<'d> {
 
     /// Consumes a setting if it has one of the values that pkgctl implements anyway.
     pub fn accept(&self, name: &str, values: &[&str]) {
-        self.read(name, |value| values.iter().find(|known| known.eq_ignore_ascii_case(value.trim())));
+        if self.read(name, |value| values.iter().find(|known| known.eq_ignore_ascii_case(value.trim()))).is_some() {
+            self.ignore(&[name]);
+        }
     }
 
     /// Consumes settings that have no effect in pkgctl, whatever their value.
     pub fn ignore(&self, names: &[&str]) {
         for name in names {
-            self.text(name);
+            if let Some((pair, value)) = self.values(name).next().zip(self.text(name)) {
+                self.cib.no_effect(pair, describe(pair, name, value));
+            }
         }
     }
 

@@ -75,11 +75,8 @@ fn hosts<'d>(cib: &'d Cib<'d>, members: &[(&str, Element<'d>)], options: &Import
         match hosts.iter().find(|host| host.element == Some(*node)) {
             None => cib.omit(*node, uname, "this node is not in --nodes"),
             Some(host) if renames => {
-                let why = format!(
-                    "renamed to {} by the order of --nodes; its constraints and fence devices follow",
-                    host.name
-                );
-                cib.differs(*node, uname, why);
+                let why = "renamed by the order of --nodes; constraints and fence devices follow";
+                cib.differs(*node, &format!("{uname} becomes {}", host.name), why);
             }
             Some(_) => {}
         }

@@ -13,6 +13,8 @@ use crate::import::draft::{FenceDraft, ImportOutcome, sanitize_name};
 /// Agents for a machine's own management controller, which has no outlets.
 const CONTROLLERS: [&str; 9] = ["amt", "drac", "idrac", "ilo", "imm", "ipmilan", "irmc", "redfish", "rsa"];
 const SIMULATOR: &str = "fence_dummy";
+const STAYS_OFF: &str = "pkgctl switches the node off and leaves it off, unless you pass `--action reboot` to \
+     `pkgctl fence set`. A failed stop does not cause fencing";
 const NO_LUN: &str = "add a `lun` resource before the filesystem or volume group instead";
 
 /// How Pacemaker protected shared storage.
@@ -33,6 +35,8 @@ struct Device<'d> {
     map: Vec<(String, String)>,
     /// The outlets in its own parameters, which override the map.
     outlets: Option<(&'d str, &'d str)>,
+    /// The parameter that receives the node's outlet, or `none`.
+    host_argument: Option<&'d str>,
 }
 
 pub fn read<'d>(
@@ -41,14 +45,14 @@ pub fn read<'d>(
     primitives: &[Primitive<'d>],
     drafts: &mut Vec<FenceDraft>,
 ) -> Protection<'d> {
-    let is_enabled = cluster.properties.read("stonith-enabled", truth) != Some(false);
+    let is_enabled = cluster.properties.read("fencing-enabled", truth) != Some(false);
     let mut protection = Protection::default();
     let mut devices = Vec::new();
     for primitive in primitives {
         let luns =
             matches!(primitive.agent, "fence_scsi" | "fence_mpath").then(|| primitive.parameters.any(&["devices"]));
         match (luns.flatten(), unsupported(primitive.agent, is_enabled)) {
-            (Some(luns), _) if protection.luns.is_none() => {
+            (Some(luns), _) if is_enabled && protection.luns.is_none() => {
                 protection.luns = Some((primitive.element, luns.split(',').map(str::trim).collect()));
             }
             (_, Some(why)) => cib.omit(primitive.element, &format!("{} {}", primitive.agent, primitive.name()), why),
@@ -80,12 +84,16 @@ pub fn read<'d>(
         };
         cib.omit(device.element, &device.name(), why);
     }
+    let reboots = |action| matches!(action, "reboot" | "off" | "poweroff").then_some(action == "reboot");
+    if cluster.properties.read("fencing-action", reboots) != Some(false) && !used.is_empty() {
+        cib.differs(cib.section("crm_config").unwrap_or(cib.root), "fencing by reboot", STAYS_OFF);
+    }
     protection
 }
 
 fn unsupported(agent: &str, is_enabled: bool) -> Option<&'static str> {
     Some(match agent {
-        _ if !is_enabled => "Pacemaker does not use it (stonith-enabled=false)",
+        _ if !is_enabled => "Pacemaker does not use it while fencing is disabled",
         "fence_scsi" | "fence_mpath" => NO_LUN,
         "fence_kdump" => "it only waits for a crashed node, and cannot switch one off",
         "fence_sbd" | "fence_watchdog" | "external/sbd" => {
@@ -148,7 +156,7 @@ impl<'d> Device<'d> {
     fn read(primitive: &Primitive<'d>, cluster: &Cluster<'d>) -> Self {
         let Primitive { cib, element, agent, ref parameters, .. } = *primitive;
         // They schedule Pacemaker's monitoring of the device.
-        primitive.sources.iter().flat_map(|source| children(*source, "operations")).for_each(|list| cib.cover(list));
+        primitive.sources.iter().flat_map(|source| children(*source, "operations")).for_each(|list| cib.ignore(list));
         parameters.accept("pcmk_host_check", &["static-list"]);
         let map = host_map(parameters.text("pcmk_host_map").unwrap_or_default());
         let list = parameters.any(&["pcmk_host_list", "hostlist"]).unwrap_or_default().split([' ', '\t', ',', ';']);
@@ -160,11 +168,10 @@ impl<'d> Device<'d> {
             |key: &str| !key.starts_with("pcmk_") && !matches!(key, "hostlist" | "action" | "plug" | "port");
         let options =
             parameters.passed_on(is_passed).into_iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let device = Self { element, agent, options, hosts, map, outlets };
+        let host_argument = parameters.any(&["pcmk_host_argument"]);
+        let device = Self { element, agent, options, hosts, map, outlets, host_argument };
         if let Some(action) = parameters.text("action").filter(|action| *action != "off") {
-            let why = "pkgctl switches the node off and leaves it off, unless you pass `--action reboot` to `pkgctl \
-                 fence set`";
-            cib.differs(element, &format!("{} action={action}", device.name()), why);
+            cib.differs(element, &format!("{} action={action}", device.name()), STAYS_OFF);
         }
         if agent == SIMULATOR {
             cib.differs(element, &device.name(), "this agent only simulates fencing, so it protects nothing");
@@ -209,9 +216,10 @@ impl<'d> Device<'d> {
             .find(|(mapped, _)| mapped.eq_ignore_ascii_case(&host.uname))
             .map(|(_, outlets)| outlets.as_str());
         let is_controller = CONTROLLERS.iter().any(|name| self.agent["fence_".len()..].starts_with(name));
-        let outlets = self
-            .outlets
-            .or(mapped.or((!is_controller).then_some(host.uname.as_str())).map(|outlets| ("port", outlets)));
+        let key = self.host_argument.or((mapped.is_some() || !is_controller).then_some("port"));
+        let is_set = |key: &str| self.options.iter().any(|option| option.split('=').next() == Some(key));
+        let key = key.filter(|key| *key != "none" && !is_set(key));
+        let outlets = self.outlets.or(key.map(|key| (key, mapped.unwrap_or(&host.uname))));
         let options: Vec<Option<String>> = match outlets {
             Some((key, outlets)) => outlets.split(',').map(|outlet| Some(format!("{key}={}", outlet.trim()))).collect(),
             None => vec![None],

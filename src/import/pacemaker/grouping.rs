@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Model;
 use super::cib::id;
 use super::relations::Relation;
-use super::resources::{Outcome, Shape};
+use super::resources::{Member, Outcome, Shape};
+use super::values::truth;
+use crate::import::ImportOutcome;
 
 /// A future package. Other packages are given by their index.
 #[derive(Default)]
@@ -15,9 +17,11 @@ pub struct Group {
     /// The clones that must run on its node, each with the package that runs them.
     pub clones: Vec<(usize, usize)>,
     pub with: BTreeSet<usize>,
+    /// Whether its failures and preferences can move the packages in `with`.
+    pub has_influence: bool,
     pub after: BTreeSet<usize>,
     pub apart: BTreeSet<usize>,
-    /// The ids of resources and constraints that it needs, and that are not imported.
+    /// The ids of resources that it needs, and that are not imported.
     pub lacks: Vec<String>,
 }
 
@@ -29,9 +33,9 @@ impl Group {
 }
 
 /// Edges from dependents to bases.
-type Graph = BTreeMap<usize, BTreeSet<usize>>;
+pub type Graph = BTreeMap<usize, BTreeSet<usize>>;
 
-fn reachable(graph: &Graph, from: usize) -> BTreeSet<usize> {
+pub fn reachable(graph: &Graph, from: usize) -> BTreeSet<usize> {
     let (mut seen, mut pending) = (BTreeSet::from([from]), vec![from]);
     while let Some(next) = pending.pop() {
         pending.extend(graph.get(&next).into_iter().flatten().filter(|base| seen.insert(**base)));
@@ -59,18 +63,37 @@ impl<'d> Model<'d> {
         self.resources.units[unit].shape == Shape::EveryNode
     }
 
-    /// Whether a colocated unit can be a package of its own, whose failure leaves the base running. That takes a service on both
-    /// sides. Storage must be in the package of its users, and a companion has no preferred node.
-    fn can_be_companion(&self, dependent: usize, base: usize) -> bool {
-        let kinds = |unit| self.active([unit]).map(|member| self.resources.members[member].kind());
-        let is_service = |kind| matches!(kind, Some("script" | "ocf" | "systemd" | "postgresql"));
-        let scores =
-            |member| (0..self.cluster.hosts.len()).flat_map(move |node| self.locations.preferences(member, node));
-        kinds(base).any(is_service)
-            && kinds(dependent).any(is_service)
-            && kinds(dependent).all(|kind| kind == Some("ip") || is_service(kind))
-            && self.resources.units[dependent].shape == Shape::Single
-            && self.active([dependent]).flat_map(scores).all(|score| score <= 0)
+    /// Whether any active member of some units passes a test.
+    pub(super) fn has(&self, units: &[usize], test: impl Fn(&Member<'d>) -> bool) -> bool {
+        self.active(units.iter().copied()).any(|member| test(&self.resources.members[member]))
+    }
+
+    /// Whether the dependent of a colocation can move its base.
+    pub(super) fn has_influence(&self, relation: &Relation<'d>) -> bool {
+        let influence = self.cib.read(relation.constraint, "influence", truth);
+        influence.unwrap_or_else(|| self.resources.members[relation.dependent.start].is_critical())
+    }
+
+    /// Whether colocated units can be a package of their own, whose failure leaves the base running.
+    fn can_be_companion(&self, dependent: &[usize], base: &[usize], starts_later: bool) -> bool {
+        // The base would be placed without regard to the state of the replicas.
+        let is_replicated = dependent.iter().any(|unit| self.resources.units[*unit].shape == Shape::Promotable);
+        // A route belongs to an address, and a resource that is not imported could be storage.
+        if is_replicated || self.has(dependent, |member| member.kind().is_none()) {
+            return false;
+        }
+        let base_has_service = self.has(base, Member::is_service);
+        let base_has_address = self.has(base, Member::is_address);
+        let has_storage = self.has(dependent, Member::is_storage);
+        // Storage must be in the package of its users and of the storage on top of it.
+        if self.has(base, Member::is_storage) && (has_storage || !base_has_service) {
+            return false;
+        }
+        if self.has(dependent, Member::is_service) {
+            return base_has_service || base_has_address;
+        }
+        // A service is useless without its only address, and may bind to any that does not start after it.
+        !has_storage && base_has_address && (starts_later || !base_has_service)
     }
 }
 
@@ -94,7 +117,8 @@ pub fn groups(model: &Model<'_>) -> Vec<Group> {
         if model.active([unit]).any(|member| !matches!(model.resources.members[member].outcome, Outcome::Missing)) {
             let element = model.resources.units[unit].element;
             let why = "no imported resource has to run with it: enable it at boot on every node instead";
-            model.cib.omit(element, id(element), why);
+            model.cib.note(element, ImportOutcome::ToFillIn, id(element), why);
+            model.cib.cover(element);
         }
     }
     relate(model, &mut groups, &group_of);
@@ -118,12 +142,15 @@ fn merge(model: &Model<'_>) -> Vec<usize> {
             graph
         };
         let (with, all) = (graph_of(&mut together.iter()), graph_of(&mut together.iter().chain(&after)));
+        let mut units: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        leaders.iter().zip(0..).for_each(|(leader, unit)| units.entry(*leader).or_default().push(unit));
         // `with` neither brings two bases together, nor lets a base wait for its companion.
         let must_merge = |(dependent, base): &&(usize, usize)| {
-            leaders[*dependent] != leaders[*base]
-                && (!model.can_be_companion(*dependent, *base)
-                    || with[&leaders[*dependent]].len() > 1
-                    || reachable(&all, leaders[*base]).contains(&leaders[*dependent]))
+            let (from, to) = (leaders[*dependent], leaders[*base]);
+            from != to
+                && (with[&from].len() > 1
+                    || !model.can_be_companion(&units[&from], &units[&to], after.contains(&(*dependent, *base)))
+                    || reachable(&all, to).contains(&from))
         };
         let merges: Vec<&(usize, usize)> = together.iter().filter(must_merge).collect();
         if merges.is_empty() {
@@ -161,28 +188,29 @@ fn relate(model: &Model<'_>, groups: &mut [Group], group_of: &BTreeMap<usize, us
         let (constraint, to) = (relation.constraint, group_of.get(&base).copied());
         let is_missing =
             relation.base.clone().any(|member| matches!(resources.members[member].outcome, Outcome::Missing));
+        let omit = |why| {
+            let what = format!("{} ({} after {})", id(constraint), name(dependent), name(base));
+            cib.must_resolve(resources.units[dependent].element, constraint, &what, why);
+        };
         match to {
             _ if to == Some(from) || groups[from].clones.iter().any(|(clone, _)| *clone == base) => {}
             _ if (model.is_clone(base) && !is_missing) || model.is_clone(dependent) => {
-                let why = format!(
-                    "{} no longer waits for {}: clones are ordered only within a package",
-                    name(dependent),
-                    name(base)
+                omit(
+                    "the resource no longer waits, because clones are ordered only within a package: verify that it \
+                     tolerates starting first",
                 );
-                cib.differs(constraint, id(constraint), why);
             }
             Some(to) if model.is_clone(base) || reachable(&graph, to).contains(&from) => {
-                let why = format!(
-                    "{} cannot wait for {}, because their packages would form a dependency cycle",
-                    name(dependent),
-                    name(base)
+                omit(
+                    "the resource cannot wait, because the packages would form a dependency cycle: merge them, or verify \
+                     that it tolerates starting first",
                 );
-                cib.omit(constraint, id(constraint), why);
                 groups[from].lacks.extend(is_missing.then(|| name(base).to_owned()));
             }
             Some(to) => {
                 graph.entry(from).or_default().insert(to);
                 report_wider_effect(model, &groups[from], relation);
+                groups[from].has_influence |= is_with && model.has_influence(relation);
                 let Group { with, after, .. } = &mut groups[from];
                 if is_with || with.contains(&to) { with } else { after }.insert(to);
             }
@@ -195,7 +223,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], group_of: &BTreeMap<usize, us
             cib.omit(relation.constraint, id(relation.constraint), why);
         }
     }
-    let mut unenforced = relations.unenforced.clone();
+
     let colocated: Graph = groups.iter().zip(0..).map(|(group, index)| (index, group.with.clone())).collect();
     for relation in &relations.apart {
         let [from, to] = [&relation.dependent, &relation.base].map(|span| {
@@ -206,17 +234,8 @@ fn relate(model: &Model<'_>, groups: &mut [Group], group_of: &BTreeMap<usize, us
             groups[from].apart.insert(to);
             report_wider_effect(model, &groups[from], relation);
         } else {
-            cib.omit(
-                relation.constraint,
-                id(relation.constraint),
-                "other constraints put these resources on the same node",
-            );
-            unenforced.push((relation.constraint, relation.dependent.clone()));
-        }
-    }
-    for (constraint, span) in unenforced.iter().filter(|(_, span)| resources.members[span.start].is_active()) {
-        if let Some(index) = group_of.get(&resources.unit_of(span)) {
-            groups[*index].lacks.push(format!("constraint {}", id(*constraint)));
+            let why = "other constraints put these resources on the same node: split the package, or remove `with`";
+            cib.omit_mandatory(resources.element_of(&relation.dependent), relation.constraint, why);
         }
     }
 }
@@ -235,10 +254,7 @@ fn report_wider_effect(model: &Model<'_>, group: &Group, relation: &Relation<'_>
         other => !affected.contains(&other),
     };
     if let Some(member) = model.active(group.units.clone()).find(is_unaffected) {
-        let why = format!(
-            "this constraint now applies to the whole package, including {}",
-            id(model.resources.members[member].element)
-        );
-        model.cib.differs(relation.constraint, id(relation.constraint), why);
+        let what = format!("{} (affects {})", id(relation.constraint), id(model.resources.members[member].element));
+        model.cib.differs(relation.constraint, &what, "this constraint now applies to the whole package");
     }
 }

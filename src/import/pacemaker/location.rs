@@ -60,16 +60,20 @@ impl<'d> Locations<'d> {
         if id(constraint).starts_with("cli-prefer-") {
             return Err("a preference left by a move is not imported: reorder `nodes` if it is meant to last");
         }
-        if id(constraint).starts_with("drbd-fence-by-handler-") {
-            return Err(
-                "DRBD has marked the other copy as outdated: run `pkgctl replica seed PACKAGE --from NODE` with the \
-                 node in this constraint",
-            );
-        }
         let spans = targets(cib, resources, constraint).ok_or("it refers to an unknown resource")?;
+        let omit_mandatory = |element, why| {
+            cib.cover(element);
+            spans.iter().for_each(|span| cib.must_resolve(resources.element_of(span), element, id(constraint), why));
+        };
+        if id(constraint).starts_with("drbd-fence-by-handler-") {
+            let why = "DRBD has marked the other copy as outdated: run `pkgctl replica seed PACKAGE --from NODE` with \
+                 the node in this constraint";
+            omit_mandatory(constraint, why);
+            return Ok(());
+        }
         if spans.is_empty() {
             // Any member can run a fence agent.
-            cib.cover(constraint);
+            cib.ignore(constraint);
             return Ok(());
         }
         cib.read(constraint, "resource-discovery", |mode| matches!(mode, "always" | "never").then_some(()));
@@ -90,8 +94,11 @@ impl<'d> Locations<'d> {
                 found.push((cib.read(rule, "role", role), scores));
             } else {
                 let why = "rules about the time or transient node attributes are not imported, so any listed node can run the \
-                     package: adjust `nodes`, or test the condition in a health check";
-                cib.omit(rule, id(constraint), why);
+                     package: adjust `nodes`, set `ping`, or test the condition in a health check";
+                match rule.attribute("score").and_then(score) {
+                    Some(0..INFINITY) if !self.is_opt_in => cib.omit(rule, id(constraint), why),
+                    Some(_) | None => omit_mandatory(rule, why),
+                }
             }
         }
         if !found.is_empty() && ["cli-ban-", "cli-standby-"].iter().any(|start| id(constraint).starts_with(start)) {

@@ -1,18 +1,22 @@
 //! Translates Pacemaker's CIB. Every value that is read is recorded, and `leftovers` reports the rest.
 //!
 //! - `cib`: the document and that record. `values`: booleans, scores and durations. `cluster`: nodes, properties and alerts.
-//! - `resources`: the resource tree. `primitive`, `replicated` and `operations` translate one resource; `fencing` the devices.
+//! - `resources`: the resource tree. `primitive`, `mount`, `replicated` and `operations` translate one resource; `fencing` the devices.
 //! - `location` (with `rules`) and `relations` read the constraints.
 //! - `grouping` forms packages, `assembly` gives them their resources, and `placement` their placement keys.
+//! - `coupling` reports where a failure affects other resources than in Pacemaker. `options` classifies unused settings.
 
 mod assembly;
 mod cib;
 mod cluster;
+mod coupling;
 mod fencing;
 mod grouping;
 mod leftovers;
 mod location;
+pub(super) mod mount;
 mod operations;
+mod options;
 mod placement;
 mod primitive;
 mod relations;
@@ -28,7 +32,7 @@ use self::cluster::Cluster;
 use self::location::Locations;
 use self::relations::Relations;
 use self::resources::Resources;
-use super::draft::{Draft, Imported};
+use super::draft::{Conversion, Draft};
 use super::{ImportOptions, NESTING_MAX, Source, Unread};
 
 /// Everything that was read from one CIB.
@@ -41,8 +45,8 @@ struct Model<'d> {
     fencing: fencing::Protection<'d>,
 }
 
-pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
-    let mut imported = Imported::default();
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Conversion, Unread> {
+    let mut imported = Conversion::default();
     for source in sources {
         let broken = |line, what| Unread::Broken { file: source.name.clone(), line, what };
         if let Some(line) = too_deep(&source.text) {
@@ -52,8 +56,7 @@ pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, U
             Document::parse(&source.text).map_err(|error| broken(error.pos().row as usize, error.to_string()))?;
         let cib = Cib::new(&source.name, &document);
         imported.packages.extend(translate(&cib, options, &mut imported.fences)?);
-        leftovers::report(&cib);
-        imported.notes.extend(cib.into_notes());
+        cib.finish(&mut imported);
     }
     Ok(imported)
 }
@@ -73,6 +76,13 @@ fn translate<'d>(
     let groups = grouping::groups(&model);
     let mut packages = assembly::drafts(&model, &groups);
     placement::add_keys(&model, &groups, &mut packages);
+    coupling::report(&model, &groups);
+    leftovers::report(cib);
+    for (group, package) in groups.iter().zip(&mut packages) {
+        for unit in group.all_units() {
+            cib.move_unresolved(model.resources.units[unit].element, &mut package.spec);
+        }
+    }
     Ok(packages)
 }
 

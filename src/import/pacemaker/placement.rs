@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Model;
 use super::cib::id;
-use super::grouping::Group;
+use super::grouping::{Graph, Group, reachable};
+use super::resources::Member;
 use super::values::{add_scores, number, score};
 use crate::import::draft::{Draft, ImportOutcome};
 
@@ -17,15 +18,22 @@ pub fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
     let priorities = priorities(model, groups);
     let mut nodes: Vec<Vec<usize>> = Vec::new();
     let mut capacities = BTreeSet::new();
+    let mut companions = Graph::new();
+    for (index, group) in groups.iter().enumerate().filter(|(_, group)| group.has_influence) {
+        group.with.iter().for_each(|base| _ = companions.entry(*base).or_default().insert(index));
+    }
+    let mut pings = pings(model, groups);
     for (index, (group, draft)) in groups.iter().zip(drafts).enumerate() {
         let mut own = allowed(model, group);
         // A clone runs only on the nodes of the package that contains it.
         own.retain(|node| group.clones.iter().all(|(_, runner)| *runner == index || nodes[*runner].contains(node)));
-        report_lost_nodes(model, group, &own, &draft.name);
-        own.sort_by_key(|node| -preference(model, group, *node));
+        report_lost_nodes(model, group, &own);
+        // A companion's preferences and stickiness count for its base.
+        let moving: Vec<&Group> = reachable(&companions, index).into_iter().map(|other| &groups[other]).collect();
+        own.sort_by_key(|node| -preference(model, &moving, *node));
         let spec = &mut draft.spec;
         spec.nodes = own.iter().map(|node| model.cluster.hosts[*node].name.clone()).collect();
-        spec.placement = preference_keys(model, group, &own, strategy, groups.len() > 1);
+        spec.placement = preference_keys(model, group, &moving, &own, strategy, groups.len() > moving.len());
         spec.placement.extend((priorities[index] != 0).then(|| ("priority", priorities[index].into())));
         let needs = if strategy == "default" { toml::Table::new() } else { needs(model, group, &mut capacities) };
         spec.placement.extend((!needs.is_empty()).then(|| ("needs", needs.into())));
@@ -33,8 +41,7 @@ pub fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
             let others: Vec<&str> = others.iter().map(|other| names[*other].as_str()).collect();
             spec.placement.extend((!others.is_empty()).then(|| (key, others.into())));
         }
-        let has_address = spec.resources.iter().any(|part| part.kind == "ip");
-        spec.placement.extend(ping(model, group, has_address).map(|addresses| ("ping", addresses.into())));
+        spec.placement.extend(pings.remove(&index).map(|addresses| ("ping", Vec::from_iter(addresses).into())));
         nodes.push(own);
     }
     report_anti_colocation(model, groups, &nodes, &names);
@@ -53,12 +60,17 @@ pub fn allowed(model: &Model<'_>, group: &Group) -> Vec<usize> {
         .collect()
 }
 
-fn preference(model: &Model<'_>, group: &Group, node: usize) -> i64 {
-    model.active(group.units.clone()).flat_map(|member| model.locations.preferences(member, node)).fold(0, add_scores)
+fn preference(model: &Model<'_>, groups: &[&Group], node: usize) -> i64 {
+    // A companion that cannot run on the node has no preference for it.
+    let can_run = |group: &&&Group| members(model, group).iter().all(|member| model.locations.allows(*member, node));
+    model
+        .active(groups.iter().filter(can_run).flat_map(|group| group.units.clone()))
+        .flat_map(|member| model.locations.preferences(member, node))
+        .fold(0, add_scores)
 }
 
 /// Pacemaker can run the first resources of a package on a node where the others must stay stopped.
-fn report_lost_nodes(model: &Model<'_>, group: &Group, nodes: &[usize], name: &str) {
+fn report_lost_nodes(model: &Model<'_>, group: &Group, nodes: &[usize]) {
     let Model { locations, resources, .. } = model;
     let units: Vec<usize> = group.all_units().collect();
     let follows = |unit: usize| {
@@ -81,29 +93,28 @@ fn report_lost_nodes(model: &Model<'_>, group: &Group, nodes: &[usize], name: &s
         let lost: Vec<&str> = lost.map(|node| model.cluster.hosts[node].name.as_str()).collect();
         if !lost.is_empty() {
             let element = resources.members[first].element;
-            let why = format!(
-                "Pacemaker can also run it on {}, but package {name} runs only on nodes that are allowed for all its \
-                 resources",
-                lost.join(", ")
-            );
-            model.cib.differs(element, id(element), why);
+            let why = "Pacemaker can also run it there, but a package runs only on nodes that are allowed for all its \
+                 resources";
+            model.cib.differs(element, &format!("{} on {}", id(element), lost.join(", ")), why);
         }
     }
 }
 
-/// `placement` or `failback`, for nodes in order of preference.
+/// `placement` or `failback`, for nodes in order of preference. `moving` is the package and its companions.
 fn preference_keys(
     model: &Model<'_>,
     group: &Group,
+    moving: &[&Group],
     nodes: &[usize],
     strategy: &str,
     has_neighbours: bool,
 ) -> Vec<(&'static str, toml::Value)> {
-    let stickiness = members(model, group)
-        .into_iter()
+    let stickiness = moving
+        .iter()
+        .flat_map(|group| members(model, group))
         .filter_map(|member| model.resources.members[member].meta.read("resource-stickiness", score));
     let stickiness = stickiness.fold(0, add_scores);
-    let scores: Vec<i64> = nodes.iter().map(|node| preference(model, group, *node)).collect();
+    let scores: Vec<i64> = nodes.iter().map(|node| preference(model, moving, *node)).collect();
     let (Some(best), Some(worst), true) = (scores.first(), scores.last(), group.with.is_empty()) else {
         return Vec::new();
     };
@@ -133,6 +144,9 @@ fn preference_keys(
             "failback returns the package to any node that is earlier in `nodes`, regardless of scores and stickiness",
         );
     }
+    let why = "failback waits until the package has not moved for a minute, and needs no cleanup to return to a node \
+         where it has failed";
+    model.cib.differs(element, id(element), why);
     vec![("failback", "automatic".into()), ("failback_after", "1s".into())]
 }
 
@@ -151,6 +165,16 @@ fn priorities(model: &Model<'_>, groups: &[Group]) -> Vec<i64> {
             .max()
     };
     let mut priorities: Vec<i64> = groups.iter().map(|group| own(group).unwrap_or(0)).collect();
+    // A failing companion moves its base unless it has a lower priority.
+    for _ in 0..groups.len() {
+        for (index, group) in groups.iter().enumerate() {
+            let Some(base) = group.with.first().map(|base| priorities[*base]) else { continue };
+            priorities[index] = match group.has_influence {
+                true => priorities[index].max(base),
+                false => priorities[index].min(base - 1).max(-PRIORITY_MAX),
+            };
+        }
+    }
     // The rounds are limited because anti-colocations can form a circle.
     for _ in 0..groups.len() {
         for (index, base) in apart_pairs(groups) {
@@ -223,17 +247,23 @@ fn report_capacities(model: &Model<'_>, names: &BTreeSet<&str>) {
     }
 }
 
-fn ping<'d>(model: &Model<'d>, group: &Group, has_address: bool) -> Option<Vec<&'d str>> {
-    let (mut addresses, members) = (BTreeSet::new(), members(model, group));
-    for rule in model.locations.pings.iter().filter(|rule| members.contains(&rule.resource.start)) {
-        if has_address {
-            let why = "imported as `ping`: the package prefers nodes where any one address answers within about 3 s, and keeps \
-                 running if there is no such node";
-            model.cib.differs(rule.constraint, id(rule.constraint), why);
-            addresses.extend(&rule.addresses);
-        } else {
-            model.cib.omit(rule.constraint, id(rule.constraint), "`ping` needs an ip resource in the package");
+/// The addresses to ping, by package. A companion without an `ip` resource passes its own on to its base.
+fn pings<'d>(model: &Model<'d>, groups: &[Group]) -> BTreeMap<usize, BTreeSet<&'d str>> {
+    let mut addresses: BTreeMap<usize, BTreeSet<&str>> = BTreeMap::new();
+    for (index, group) in groups.iter().enumerate() {
+        let members = members(model, group);
+        for rule in model.locations.pings.iter().filter(|rule| members.contains(&rule.resource.start)) {
+            let mut bases = std::iter::successors(Some(index), |index| groups[*index].with.first().copied());
+            if let Some(index) = bases.find(|index| model.has(&groups[*index].units, Member::is_address)) {
+                let why = "imported as `ping`: the package prefers nodes where any one address answers within about \
+                     3 s, and keeps running if there is no such node";
+                model.cib.differs(rule.constraint, id(rule.constraint), why);
+                addresses.entry(index).or_default().extend(&rule.addresses);
+            } else {
+                let why = "`ping` needs an ip resource in the package: test the connection in a `check` instead";
+                model.cib.omit_mandatory(model.resources.units[group.units[0]].element, rule.constraint, why);
+            }
         }
     }
-    (!addresses.is_empty()).then(|| addresses.into_iter().collect())
+    addresses
 }

@@ -1,15 +1,22 @@
 //! Translates one primitive into a resource kind.
 
+use ipnet::IpNet;
+
 use super::cib::{Cib, Element, Settings, id};
-use super::operations;
-use super::resources::Outcome;
+use super::resources::{Outcome, Shape};
 use super::values::truth;
+use super::{mount, operations, rules};
 use crate::import::ImportOptions;
+use crate::import::command::{is_active, lists_processes};
 use crate::import::draft::Part;
 use crate::import::route::Route;
 use crate::package::kind::ocf::not_here::NOT_HERE;
 
 const CLUSTER_FILESYSTEMS: &str = "cluster filesystems are out of scope: a filesystem is mounted on one node at a time";
+const HIDDEN_PROCESSES: &str = "the agent sees only the processes that it has started: if its monitor looks for \
+     others, replace it with a `check` that has a `command` and `on_host = true`";
+const NO_DEVICE: &str = "the CIB names neither the interface nor its subnet: import again with `--device INTERFACE`, \
+     or delete this line and write the subnet's prefix length in `address`";
 /// Refused agents that no other resource needs in order to work.
 const NEEDLESS: [&str; 12] = [
     "attribute",
@@ -47,14 +54,16 @@ impl<'d> Primitive<'d> {
         let parents =
             element.ancestors().skip(1).take_while(|parent| parent.is_element() && !parent.has_tag_name("resources"));
         let inherited = || sources.iter().copied().chain(parents.clone());
+        let [class, provider, agent] = ["class", "provider", "type"].map(attribute);
+        let selects = |rule| rules::selects(rule, [class, provider, agent], None);
         Self {
             cib,
             element,
-            class: attribute("class"),
-            provider: attribute("provider"),
-            agent: attribute("type"),
+            class,
+            provider,
+            agent,
             parameters: cib.settings(inherited(), "instance_attributes"),
-            meta: cib.settings(inherited().chain(cib.section("rsc_defaults")), "meta_attributes"),
+            meta: cib.settings_where(inherited().chain(cib.section("rsc_defaults")), "meta_attributes", selects),
             sources,
         }
     }
@@ -65,6 +74,11 @@ impl<'d> Primitive<'d> {
 
     pub fn differs(&self, why: impl Into<String>) {
         self.cib.differs(self.element, self.name(), why);
+    }
+
+    /// Reports one of its settings as a difference that must be resolved.
+    pub fn must_resolve(&self, setting: &str, why: &str) {
+        self.cib.must_resolve(self.element, self.element, &format!("{} {setting}", self.name()), why);
     }
 
     pub fn omit(&self, why: &str) -> Outcome<'d> {
@@ -93,6 +107,15 @@ impl<'d> Primitive<'d> {
     /// An `ocf` resource with the same parameters.
     pub fn as_agent(&self) -> Part {
         let parameters = self.parameters.passed_on(|_| true);
+        if let Some((name, _)) =
+            parameters.iter().find(|(name, value)| name.contains("monitor") && lists_processes(value))
+        {
+            self.must_resolve(name, HIDDEN_PROCESSES);
+        } else if !matches!(self.provider, "heartbeat" | "pacemaker" | "linbit")
+            || self.parameters.any(&["monitor_hook"]).is_some()
+        {
+            self.differs(HIDDEN_PROCESSES);
+        }
         let parameters: toml::Table =
             parameters.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
         Part::new("ocf", self.name())
@@ -101,7 +124,7 @@ impl<'d> Primitive<'d> {
     }
 }
 
-pub fn translate<'d>(primitive: &Primitive<'d>, options: &ImportOptions) -> Outcome<'d> {
+pub fn translate<'d>(primitive: &Primitive<'d>, shape: Shape, options: &ImportOptions) -> Outcome<'d> {
     let (name, parameters) = (primitive.name(), &primitive.parameters);
     let is_standard = matches!(primitive.provider, "heartbeat" | "pacemaker");
     let part = match (primitive.class, primitive.agent) {
@@ -117,7 +140,8 @@ pub fn translate<'d>(primitive: &Primitive<'d>, options: &ImportOptions) -> Outc
             parameters.accept("activation_mode", &["exclusive"]);
             parameters.accept("vg_access_mode", &["system_id"]);
             parameters.read("exclusive", |value| truth(value).filter(|is| *is));
-            Part::new("volume_group", name).with("group", parameters.any(&["vgname", "volgrpname"]).unwrap_or_default())
+            let group = parameters.any(&["vgname", "volgrpname"]).unwrap_or_default();
+            Part::new("volume_group", name).with("group", mount::volume_group(group))
         }
         ("ocf", "Route") if is_standard => return route(primitive),
         ("ocf", "ping" | "pingd") if is_standard => return Outcome::Ping(parameters.text("name").unwrap_or("pingd")),
@@ -125,24 +149,46 @@ pub fn translate<'d>(primitive: &Primitive<'d>, options: &ImportOptions) -> Outc
             Some(why) => return primitive.omit(why),
             None => primitive.as_agent(),
         },
+        ("systemd" | "lsb", _)
+            if shape == Shape::EveryNode && primitive.meta.read("is-managed", truth) == Some(false) =>
+        {
+            return Outcome::Part(watcher(primitive));
+        }
         ("systemd", unit) => Part::new("systemd", name).with("unit", unit),
         ("service", unit) => {
-            primitive.differs(format!(
-                "imported as a systemd unit; if Pacemaker ran /etc/init.d/{unit}, use kind = \"script\""
-            ));
+            primitive.differs("imported as a systemd unit; if Pacemaker ran an init script, use kind = \"script\"");
             Part::new("systemd", name).with("unit", unit)
         }
-        ("lsb", script) if script.starts_with('/') => Part::new("script", name).with("script", script),
-        ("lsb", script) => Part::new("script", name).with("script", format!("/etc/init.d/{script}")),
+        ("lsb", script) => Part::new("script", name).with("script", init_script(script)),
         _ => return primitive.omit("pkgctl has no equivalent of this resource class"),
     };
     Outcome::Part(operations::apply(primitive, part))
 }
 
+fn init_script(name: &str) -> String {
+    if name.starts_with('/') { mount::path(name) } else { format!("/etc/init.d/{name}") }
+}
+
+/// A check for a service that runs on every node, and that Pacemaker only monitors.
+fn watcher(primitive: &Primitive<'_>) -> Part {
+    let mut check = operations::check(primitive);
+    if primitive.class == "systemd" {
+        check.entry("command").or_insert(is_active(primitive.agent).into());
+        return Part::placeholder(primitive.name(), None, check);
+    }
+    check.entry("command").or_insert(vec![init_script(primitive.agent).as_str(), "status"].into());
+    check.insert("on_host".to_owned(), true.into());
+    // The resource's name appears in the process list, where the script could mistake it for the service.
+    Part::placeholder("track", None, check)
+}
+
 fn address(primitive: &Primitive<'_>, options: &ImportOptions) -> Part {
     let parameters = &primitive.parameters;
-    parameters.ignore(&["arp_bg", "arp_count", "arp_interval"]);
-    let device = parameters.any(&["nic"]).map(str::to_owned).or_else(|| options.device.clone());
+    parameters.ignore(&["arp_bg", "arp_count", "arp_count_refresh", "arp_interval", "arp_sender", "send_arp_opts"]);
+    parameters.ignore(&["broadcast", "flush_routes", "nodad", "run_arping"]);
+    let nic = parameters.any(&["nic"]);
+    let alias = nic.and_then(|nic| nic.split_once(':'));
+    let device = alias.map(|(device, _)| device).or(nic).map(str::to_owned).or_else(|| options.device.clone());
     let address = parameters.any(&["ip", "ipv6addr"]).unwrap_or_default();
     let address = match parameters.any(&["cidr_netmask", "netmask"]) {
         _ if address.contains('/') => address.to_owned(),
@@ -151,60 +197,69 @@ fn address(primitive: &Primitive<'_>, options: &ImportOptions) -> Part {
             Err(_) => format!("{address}/{mask}"),
         },
         None => {
-            primitive.differs(
-                "without cidr_netmask, Pacemaker uses the interface's prefix length: write that in `address`, in \
+            if device.is_some() {
+                primitive.differs(
+                    "without cidr_netmask, Pacemaker uses the interface's prefix length: write that in `address`, in \
                      place of /32 or /128",
-            );
+                );
+            }
             format!("{address}/{}", if address.contains(':') { 128 } else { 32 })
         }
     };
-    let label = device.as_ref().and_then(|device| Some(format!("{device}:{}", parameters.any(&["iflabel"])?)));
-    Part::ip(primitive.name(), address, device).with_some("label", label)
+    let suffix = || alias.map(|(_, suffix)| suffix).or_else(|| parameters.any(&["iflabel"]));
+    let label = device.as_ref().and_then(|device| Some(format!("{device}:{}", suffix()?)));
+    let lacks_device =
+        device.is_none() && address.parse::<IpNet>().is_ok_and(|net| net.prefix_len() == net.max_prefix_len());
+    let mut part = Part::ip(primitive.name(), address, device).with_some("label", label);
+    if lacks_device {
+        part.keys.push(("device", "".into()));
+        part.remedies.push(("device", NO_DEVICE));
+    }
+    part
 }
 
 /// None for a cluster filesystem.
 fn filesystem(primitive: &Primitive<'_>) -> Option<Part> {
     let (name, parameters) = (primitive.name(), &primitive.parameters);
     let text = |key| parameters.text(key).unwrap_or_default();
-    parameters.ignore(&["fast_stop", "force_unmount"]);
-    let options =
-        text("options").split(',').map(str::trim).filter(|one| !matches!(*one, "" | "defaults" | "rw" | "_netdev"));
-    let (mut options, fstype): (Vec<&str>, _) = (options.collect(), text("fstype"));
+    parameters.ignore(&["fast_stop", "kill_signals", "signal_delay", "statusfile_prefix", "term_signals"]);
+    let mut options: Vec<&str> = mount::options(text("options")).collect();
+    let fstype = text("fstype");
     let part = match fstype {
         "gfs" | "gfs2" | "ocfs2" | "vxfs" | "cvfs" => return None,
         "nfs" | "nfs4" | "cifs" | "smb3" => Part::new("network_mount", name).with("source", text("device")),
         _ if options.contains(&"bind") => {
             options.retain(|option| *option != "bind");
-            Part::new("bind_mount", name).with("source", text("device"))
+            Part::new("bind_mount", name).with("source", mount::path(text("device")))
         }
-        _ => Part::new("filesystem", name).with("device", device(text("device"))),
+        _ => Part::new("filesystem", name).with("device", mount::device(text("device"))),
     };
     let fsck = |value| match value {
         "force" => Some(true),
         "auto" | "no" => Some(false),
         _ => None,
     };
-    let checks = part.kind == "filesystem" && parameters.read("run_fsck", fsck) == Some(true);
+    let checks = parameters.read("run_fsck", fsck) == Some(true) && part.kind == "filesystem";
+    // `safe` and `move` only change how the agent finds the processes. It treats an invalid value as false.
+    let kills = |value| matches!(value, "" | "safe" | "move").then_some(true).or(truth(value));
+    let is_forced = parameters.read("force_unmount", kills).unwrap_or(!parameters.names().contains(&"force_unmount"));
     let fstype = (part.kind != "bind_mount").then_some(fstype);
-    let part = part.with("mount", text("directory")).with_some("type", fstype);
-    Some(part.with_some("options", (!options.is_empty()).then_some(options)).with_some("fsck", checks.then_some(true)))
-}
-
-/// The path of a device that may be named by its UUID or label.
-fn device(given: &str) -> String {
-    for (start, directory) in [("UUID=", "by-uuid"), ("-U ", "by-uuid"), ("LABEL=", "by-label"), ("-L ", "by-label")] {
-        if let Some(name) = given.strip_prefix(start) {
-            return format!("/dev/disk/{directory}/{}", name.trim().trim_matches('"'));
-        }
-    }
-    given.to_owned()
+    let part = part
+        .with("mount", mount::path(text("directory")))
+        .with_some("type", fstype)
+        .with_some("options", (!options.is_empty()).then_some(options))
+        .with_some("fsck", checks.then_some(true))
+        .with_some("force_unmount", is_forced.then_some(true));
+    Some(part)
 }
 
 fn route<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
     let parameters = &primitive.parameters;
     let [to, via, source, device] = ["destination", "gateway", "source", "device"].map(|name| parameters.any(&[name]));
+    let family = parameters.read("family", |family| matches!(family, "ip4" | "ip6" | "detect").then_some(family));
+    let to = if (to, family) == (Some("default"), Some("ip6")) { Some("::/0") } else { to };
     let route = to.and_then(|to| Route::new(to, via, source, device));
-    let Some(route) = route.filter(|_| parameters.any(&["table"]).is_none()) else {
+    let Some(route) = route.filter(|_| matches!(parameters.any(&["table"]), None | Some("main" | "254"))) else {
         return primitive.omit(Route::UNSUPPORTED);
     };
     primitive.differs(Route::DIFFERS);

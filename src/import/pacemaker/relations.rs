@@ -24,8 +24,13 @@ pub struct Relations<'d> {
     pub after: Vec<Relation<'d>>,
     /// The same if both are starting, and when they stop.
     pub optional_after: Vec<Relation<'d>>,
-    /// Mandatory constraints that pkgctl cannot enforce, with the resource that they restrict.
-    pub unenforced: Vec<(Element<'d>, Span)>,
+}
+
+/// Why a relation is not imported.
+struct Unsupported {
+    why: &'static str,
+    /// Whether the dependent relies on it.
+    is_needed: bool,
 }
 
 /// One side of a relation: a resource, and the element and attribute that give its role or action.
@@ -67,13 +72,10 @@ impl<'d> Relations<'d> {
                 continue;
             };
             if constraint.has_tag_name("rsc_ticket") {
-                cib.omit(
-                    constraint,
-                    id(constraint),
-                    "tickets are not supported: nothing would keep another site from running the resource",
-                );
-                all.unenforced
-                    .extend(sets.iter().flat_map(|set| &set.sides).map(|side| (constraint, side.span.clone())));
+                let why = "tickets are not supported: ensure that no other site can run the resource";
+                for side in sets.iter().flat_map(|set| &set.sides) {
+                    cib.omit_mandatory(resources.element_of(&side.span), constraint, why);
+                }
                 continue;
             }
             cib.touch(constraint);
@@ -88,11 +90,17 @@ impl<'d> Relations<'d> {
                     true => all.order(cib, relation, qualifiers, score),
                     false => all.colocate(cib, resources, relation, qualifiers, score),
                 };
-                outcome.unwrap_or_else(|why| cib.omit(constraint, id(constraint), why));
+                match outcome {
+                    Ok(()) => {}
+                    Err(Unsupported { why, is_needed: true }) => {
+                        cib.omit_mandatory(resources.element_of(&dependent.span), constraint, why)
+                    }
+                    Err(Unsupported { why, is_needed: false }) => cib.omit(constraint, id(constraint), why),
+                }
             }
             if sets.iter().any(|set| set.sides.is_empty()) {
                 // Any member can run a fence agent.
-                cib.cover(constraint);
+                cib.ignore(constraint);
             }
         }
         Ok(all)
@@ -105,12 +113,17 @@ impl<'d> Relations<'d> {
         relation: Relation<'d>,
         roles: [(Element<'d>, &'static str); 2],
         score: Option<i64>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Unsupported> {
         let Relation { constraint, dependent, base } = &relation;
         let is_together = match score.unwrap_or(0) {
             INFINITY => true,
             score if score <= -INFINITY => false,
-            _ => return Err("advisory colocation is not supported: `with` and `apart_from` are mandatory"),
+            score => {
+                let why = "advisory colocation is not supported, so the packages are placed independently: add \
+                     `with` or `apart_from`, which are mandatory, if the placement matters";
+                // A positive score normally keeps the resources together, such as a service and its address.
+                return Err(Unsupported { why, is_needed: score > 0 });
+            }
         };
         let is_by_node = cib.text(*constraint, "node-attribute").is_none_or(|name| name == "#uname");
         let roles = roles.map(|(element, name)| cib.read(element, name, role).unwrap_or(Role::Started));
@@ -121,10 +134,9 @@ impl<'d> Relations<'d> {
             _ => false,
         };
         if !is_by_node || !sides.into_iter().all(is_supported) {
-            self.unenforced.push((*constraint, dependent.clone()));
-            return Err(
-                "colocation by node attribute or with unpromoted copies, and anti-colocation of clones, are not supported",
-            );
+            let why = "colocation by node attribute or with unpromoted copies, and anti-colocation of clones, are not \
+                 supported: restrict the package with `nodes`, `with` or `apart_from`";
+            return Err(Unsupported { why, is_needed: true });
         }
         if sides.contains(&(Shape::Promotable, Role::Started)) {
             cib.differs(
@@ -143,18 +155,22 @@ impl<'d> Relations<'d> {
         mut relation: Relation<'d>,
         actions: [(Element<'d>, &'static str); 2],
         score: Option<i64>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Unsupported> {
         let constraint = relation.constraint;
         let is_mandatory = match cib.read(constraint, "kind", |kind| {
             ["Mandatory", "Optional", "Serialize"].into_iter().find(|known| *known == kind)
         }) {
-            Some("Serialize") => return Err("serialization is not supported: packages can start at the same time"),
+            Some("Serialize") => {
+                let why = "serialization is not supported: packages can start at the same time";
+                return Err(Unsupported { why, is_needed: false });
+            }
             Some(kind) => kind == "Mandatory",
             None => score != Some(0),
         };
         let mut with_sets = constraint.descendants().filter(Element::is_element);
         if with_sets.any(|element| cib.read(element, "require-all", truth) == Some(false)) {
-            return Err("require-all=false is not supported: `after` waits for every listed package");
+            let why = "require-all=false is not supported: add `after` if the package may wait for all the others";
+            return Err(Unsupported { why, is_needed: is_mandatory });
         }
         let is_start = |action| match action {
             "start" | "promote" => Some(true),
@@ -167,7 +183,8 @@ impl<'d> Relations<'d> {
         let then = then.unwrap_or(first || actions[0].0 != constraint);
         let is_symmetrical = cib.read(constraint, "symmetrical", truth) != Some(false);
         if first != then {
-            return Err("ordering between a start and a stop is not supported");
+            let why = "ordering between a start and a stop is not supported: verify that the packages work without it";
+            return Err(Unsupported { why, is_needed: is_mandatory });
         }
         if !is_symmetrical {
             let why = "symmetrical=false is not supported: resources and packages always stop in the reverse of their start order";

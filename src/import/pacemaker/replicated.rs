@@ -46,7 +46,8 @@ fn postgresql<'d>(primitive: &Primitive<'d>) -> Part {
     let parameters = &primitive.parameters;
     primitive.differs(
         "pkgctl replaces the agent's replication mode, user and connection options by its own synchronous \
-         replication, and takes the port from postgresql.conf. Start the package with `pkgctl replica seed PACKAGE \
+         replication, takes the port from postgresql.conf, and by default fails over instead of restarting a \
+         crashed primary. Start the package with `pkgctl replica seed PACKAGE \
          --from LAST_PRIMARY`, and rebuild the other copies (docs/guides/replication.md)",
     );
     // These only tell the agent how to reach and replicate the database.

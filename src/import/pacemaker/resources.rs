@@ -13,6 +13,9 @@ use crate::import::draft::Part;
 use crate::import::route::Route;
 use crate::import::{ITEMS_MAX, ImportOptions, Unread};
 
+/// Without a constraint, kinds start in this order, and before all others.
+pub const STORAGE: [&str; 5] = ["drbd", "volume_group", "filesystem", "network_mount", "bind_mount"];
+
 /// Consecutive members: a primitive, group or clone.
 pub type Span = Range<usize>;
 
@@ -58,6 +61,23 @@ impl Member<'_> {
         matches!(self.outcome, Outcome::Part(_) | Outcome::Route(_) | Outcome::Missing)
     }
 
+    pub fn is_service(&self) -> bool {
+        matches!(self.kind(), Some("script" | "ocf" | "systemd" | "postgresql"))
+    }
+
+    pub fn is_address(&self) -> bool {
+        self.kind() == Some("ip")
+    }
+
+    pub fn is_storage(&self) -> bool {
+        self.kind().is_some_and(|kind| STORAGE.contains(&kind))
+    }
+
+    /// Whether its failure may move the resources that it follows.
+    pub fn is_critical(&self) -> bool {
+        self.meta.read("critical", truth) != Some(false)
+    }
+
     pub fn kind(&self) -> Option<&'static str> {
         if let Outcome::Part(part) = &self.outcome { Some(part.kind) } else { None }
     }
@@ -95,7 +115,7 @@ impl<'d> Resources<'d> {
             true if instances != Some(1) => Shape::EveryNode,
             true | false => Shape::Single,
         };
-        let primaries = || ["promoted-max", "master-max"].iter().find_map(|name| meta.read(name, number));
+        let primaries = || meta.read("promoted-max", number);
         let unsupported = match shape {
             _ if top.has_tag_name("bundle") => Some("bundles are not imported: use kind = \"container\""),
             _ if instances == Some(0) => Some("with clone-max=0, Pacemaker does not run it"),
@@ -141,7 +161,7 @@ impl<'d> Resources<'d> {
                 let outcome = match shape {
                     _ if is_stopped => Outcome::Stopped,
                     Shape::Promotable => replicated::translate(&primitive),
-                    Shape::Single | Shape::EveryNode => primitive::translate(&primitive, options),
+                    Shape::Single | Shape::EveryNode => primitive::translate(&primitive, shape, options),
                 };
                 self.members.push(Member { element, unit: self.units.len(), meta: primitive.meta, outcome });
             }
@@ -176,6 +196,10 @@ impl<'d> Resources<'d> {
         self.members[span.start].unit
     }
 
+    pub fn element_of(&self, span: &Span) -> Element<'d> {
+        self.members[span.start].element
+    }
+
     pub fn shape_of(&self, span: &Span) -> Shape {
         self.units[self.unit_of(span)].shape
     }
@@ -195,11 +219,16 @@ impl<'d> Resources<'d> {
             let needing = relations.together.iter().chain(&relations.after).filter(|one| one.base.contains(&cause));
             let next_in_group =
                 Some(cause + 1).filter(|next| self.units[self.members[cause].unit].members.contains(next));
-            let why = format!("Pacemaker keeps it stopped, because it depends on {}", id(self.members[cause].element));
+            let stopped_id = id(self.members[cause].element);
             for index in needing.map(|relation| relation.dependent.start).chain(next_in_group) {
                 let member = &mut self.members[index];
                 if !matches!(std::mem::replace(&mut member.outcome, Outcome::Stopped), Outcome::Stopped) {
-                    cib.omit(member.element, id(member.element), why.as_str());
+                    let what = format!("{} (needs {stopped_id})", id(member.element));
+                    cib.omit(
+                        member.element,
+                        &what,
+                        "Pacemaker keeps it stopped, because it depends on a stopped resource",
+                    );
                     stopped.push(index);
                 }
             }

@@ -1,9 +1,11 @@
-//! Evaluates location rules whose result depends only on the configuration.
+//! Evaluates rules whose result depends only on the configuration.
 
 use std::cmp::Ordering;
 
 use super::cib::{Cib, Element};
 use super::cluster::{Cluster, Host};
+use super::values::duration;
+use crate::package::Millis;
 
 /// Whether a rule or expression holds on a node. None if that depends on the time or on transient attributes.
 pub fn holds<'d>(cib: &Cib<'d>, cluster: &Cluster<'d>, element: Element<'d>, host: &Host<'d>) -> Option<bool> {
@@ -77,4 +79,30 @@ pub fn prefers_positive<'d>(rule: Element<'d>, score: Option<i64>) -> Option<&'d
             && part.attribute("operation").is_some_and(|op| operations.contains(&op))
     };
     parts().all(is_test).then_some(name)
+}
+
+/// Whether a rule in `rsc_defaults` or `op_defaults` selects an agent (class, provider and type) and an operation (name and
+/// interval). None if it tests anything else.
+pub fn selects(element: Element<'_>, agent: [&str; 3], operation: Option<(&str, Millis)>) -> Option<bool> {
+    let allows = |(name, actual): (&str, &str)| element.attribute(name).is_none_or(|wanted| wanted == actual);
+    match element.tag_name().name() {
+        "rule" if element.first_element_child().is_some() => {
+            let parts = element.children().filter(Element::is_element).map(|part| selects(part, agent, operation));
+            let parts: Vec<bool> = parts.collect::<Option<_>>()?;
+            Some(if element.attribute("boolean-op") == Some("or") {
+                parts.contains(&true)
+            } else {
+                !parts.contains(&false)
+            })
+        }
+        "rsc_expression" => Some(["class", "provider", "type"].into_iter().zip(agent).all(allows)),
+        "op_expression" => {
+            let (name, interval) = operation?;
+            Some(
+                allows(("name", name))
+                    && element.attribute("interval").is_none_or(|wanted| duration(wanted) == Some(interval)),
+            )
+        }
+        _ => None,
+    }
 }

@@ -34,9 +34,18 @@ pub fn add_scores(one: i64, other: i64) -> i64 {
     }
 }
 
-/// `20`, `20s`, `500ms`, `2min`.
+/// `20`, `20s`, `500ms`, `2min`, `PT1M30S`.
 pub fn duration(text: &str) -> Option<Millis> {
     let text = text.trim();
+    if let Some(time) = text.strip_prefix("PT") {
+        return time
+            .split_inclusive(['H', 'M', 'S'])
+            .try_fold(Millis(0), |sum, part| Some(Millis(sum.0.saturating_add(with_unit(part)?.0))));
+    }
+    with_unit(text)
+}
+
+fn with_unit(text: &str) -> Option<Millis> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "s" | "sec" => 1000,

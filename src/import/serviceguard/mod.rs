@@ -4,11 +4,12 @@ mod placement;
 
 use std::collections::BTreeSet;
 
-use super::command::words;
-use super::draft::{Draft, DraftSpec, ImportOutcome, Imported, Part};
+use super::command::{lists_processes, words};
+use super::draft::{Conversion, Draft, DraftSpec, ImportOutcome, Part};
+use super::pacemaker::mount;
 use super::{ITEMS_MAX, ImportOptions, Source, Unread, limit};
 use crate::package::Millis;
-use crate::package::kind::program::RESTARTS_MAX;
+use crate::package::kind::program::{RESTART_WINDOW_MAX, RESTARTS_MAX};
 use crate::package::parse::ALL_NODES;
 use crate::package::secret::is_secret_name;
 
@@ -57,8 +58,17 @@ const IMPLICIT: &[&str] = &[
     "vgchange_cmd",
 ];
 
-pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Imported, Unread> {
-    let mut imported = Imported::default();
+/// Parameters whose omission could cause an outage or lose data.
+const NEEDED: [&str; 5] =
+    ["dependency_condition", "fs_mount_opt", "generic_resource_name", "halt_script", "ip_subnet_node"];
+const EXTERNAL_SCRIPT: &str = "pkgctl provides no SG_* variables or functions, and also calls the script with \
+     `status`: make it exit with 0 for up and 3 for down";
+const MONITOR: &str = "a program sees only its own processes, so a monitor of others would fail the package: if this \
+     is one, move its test to the `status` of the script that starts them or to a `check` with `on_host = true`, \
+     and remove the program";
+
+pub fn import(sources: &[Source], options: &ImportOptions) -> Result<Conversion, Unread> {
+    let mut imported = Conversion::default();
     for source in sources {
         let mut package: Vec<Line> = Vec::new();
         for line in lines(&source.text) {
@@ -97,13 +107,15 @@ fn lines(text: &str) -> Vec<Line> {
     lines
 }
 
-fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Imported) {
+fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Conversion) {
     let first = |name: &str| lines.iter().find(|line| line.name == name).map(|line| line.value.as_str());
     let mut spec =
         DraftSpec { description: first("package_description").unwrap_or_default().to_owned(), ..DraftSpec::default() };
     spec.nodes = nodes(lines, options);
     let is_addressed = |subnet: &str| lines.iter().any(|line| line.name == "ip_subnet" && line.value == subnet);
     let consumed = placement::read(file, lines, &mut spec, imported);
+    let has_scripts =
+        ["external_script", "external_pre_script"].into_iter().filter_map(first).any(|path| !path.is_empty());
     let mut subnet = "";
     // In Serviceguard's start order.
     let [mut first_scripts, mut groups, mut filesystems, mut addresses, mut scripts, mut services] =
@@ -113,12 +125,14 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
         let lower = value.to_ascii_lowercase();
         match (line.name.as_str(), lower.as_str()) {
             // cmgetconf also prints unset parameters.
-            (_, "") | ("successor_halt_timeout", "no_timeout" | "0") => {}
+            (_, "") => {}
             ("vg", _) => {
-                groups.begin(line, Part::new("volume_group", value).with("group", value.trim_start_matches("/dev/")));
+                groups.begin(line, Part::new("volume_group", value).with("group", mount::volume_group(value)));
             }
-            ("fs_name", _) => filesystems.begin(line, Part::new("filesystem", "filesystem").with("device", value)),
-            ("fs_directory", _) => filesystems.set(line, "mount", value),
+            ("fs_name", _) => {
+                filesystems.begin(line, Part::new("filesystem", "filesystem").with("device", mount::device(value)))
+            }
+            ("fs_directory", _) => filesystems.set(line, "mount", mount::path(value)),
             ("fs_type", _) => filesystems.set(line, "type", value.trim_matches('"')),
             ("fs_server", _) => filesystems.set(line, "server", value),
             ("fs_mount_opt", _) if let Some(options) = mount_options(value) => {
@@ -140,12 +154,10 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
                 addresses.begin(line, address(file, line, subnet, options, imported));
             }
             ("external_script" | "external_pre_script", _) => {
-                let why = "unlike Serviceguard, pkgctl also calls the script with `status`: make it exit with 0 for up and \
-                     3 for down";
-                imported.note(at, ImportOutcome::ToFillIn, &line.text(), why);
+                spec.must_resolve(at, &line.text(), EXTERNAL_SCRIPT);
                 spec.lacks.extend(variable(value));
                 if line.name == "external_script" { &mut scripts } else { &mut first_scripts }
-                    .begin(line, Part::new("script", "script").with("script", value));
+                    .begin(line, Part::new("script", "script").with("script", mount::path(value)));
             }
             ("run_script", _) => {
                 spec.lacks.push(format!("control script {value}"));
@@ -155,6 +167,9 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
             ("service_name", _) => services.begin(line, Part::new("program", value)),
             ("service_cmd", _) => {
                 spec.lacks.extend(variable(value));
+                if has_scripts || is_monitor(value) {
+                    spec.must_resolve(at, &line.text(), MONITOR);
+                }
                 services.set(line, "command", words(value));
             }
             ("service_restart", _) if let Some(count) = restarts(&lower) => {
@@ -165,15 +180,8 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
             ("run_script_timeout" | "halt_script_timeout", _)
                 if matches!(lower.as_str(), "no_timeout" | "0") || seconds(value).is_some() => {}
             ("package_name" | "package_description" | "node_name", _) => {}
-            ("service_fail_fast_enabled" | "node_fail_fast_enabled", "no") => {}
-            ("monitored_subnet", _) if is_addressed(value) => {}
-            (name, _) if IMPLICIT.contains(&name) => {}
-            (name, _) => {
-                // Disk groups, and the parameters of a toolkit such as ecmt/oracle/oracle/SID_NAME.
-                let resource = name.rsplit_once('/').map(|(toolkit, _)| toolkit.to_owned());
-                spec.lacks.extend(resource.or_else(|| matches!(name, "vxvm_dg" | "cvm_dg").then(|| line.text())));
-                imported.note(at, ImportOutcome::LeftOut, &line.text(), why(name));
-            }
+            ("monitored_subnet", _) if is_addressed(value) => imported.no_effect(at, &line.text()),
+            _ => omit(file, line, &mut spec, imported),
         }
     }
     for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
@@ -182,11 +190,57 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Impo
             apply_package_timeout(file, line, key, &mut all_scripts.collect::<Vec<_>>(), imported);
         }
     }
-    filesystems.parts.iter_mut().for_each(|(_, part)| mount_from_server(part));
+    for (_, part) in &mut filesystems.parts {
+        mount_from_server(part);
+        // Serviceguard kills the users of a busy mount.
+        part.keys.push(("force_unmount", true.into()));
+    }
     services.parts.retain(|(line, part)| has_command(file, line, part, imported));
+    services.parts.iter_mut().for_each(|(_, part)| complete_restart_limit(part));
     let all = [first_scripts, groups, filesystems, addresses, scripts, services];
     spec.resources = all.into_iter().flat_map(|records| records.finished(file, imported)).collect();
     imported.packages.push(Draft::new(first("package_name").unwrap_or_default(), spec));
+}
+
+/// Reports a parameter that is not translated.
+fn omit(file: &str, line: &Line, spec: &mut DraftSpec, imported: &mut Conversion) {
+    let (at, name) = ((file, line.number), line.name.as_str());
+    match (name, line.value.to_ascii_lowercase().as_str()) {
+        ("successor_halt_timeout", "no_timeout" | "0")
+        | ("service_fail_fast_enabled" | "node_fail_fast_enabled" | "service_halt_on_maintenance", "no") => {
+            imported.no_effect(at, &line.text())
+        }
+        _ if IMPLICIT.contains(&name) => imported.no_effect(at, &line.text()),
+        _ if NEEDED.contains(&name) || name.starts_with("pev_") => spec.must_resolve(at, &line.text(), why(name)),
+        _ => {
+            // Disk groups, and the parameters of a toolkit such as ecmt/oracle/oracle/SID_NAME.
+            let resource = name.rsplit_once('/').map(|(toolkit, _)| toolkit.to_owned());
+            spec.lacks.extend(resource.or_else(|| matches!(name, "vxvm_dg" | "cvm_dg").then(|| line.text())));
+            imported.note(at, ImportOutcome::LeftOut, &line.text(), why(name));
+        }
+    }
+}
+
+/// Whether a service's command appears to watch an application instead of running it.
+fn is_monitor(command: &str) -> bool {
+    let lower = command.to_ascii_lowercase();
+    let mut words = lower.split(|c: char| !c.is_ascii_alphabetic());
+    let suggests_monitor = |word: &str| match word {
+        // The first two are Serviceguard's own disk monitors.
+        "cmresserviced" | "cmvolmond" | "watch" | "check" => true,
+        _ if word.ends_with("daemon") || word == "common" => false,
+        _ => word.ends_with("mon") || word.ends_with("monitor"),
+    };
+    lists_processes(command) || words.any(suggests_monitor)
+}
+
+/// By default Serviceguard does not restart a service, and its count of restarts does not expire.
+fn complete_restart_limit(service: &mut Part) {
+    match service.keys.iter().find(|(key, _)| *key == "restarts").and_then(|(_, count)| count.as_integer()) {
+        None => service.keys.push(("restarts", 0.into())),
+        Some(count) if count == 0 || count == i64::from(RESTARTS_MAX) => {}
+        Some(_) => service.keys.push(("restart_window", RESTART_WINDOW_MAX.to_string().into())),
+    }
 }
 
 /// The first variable in a command, such as `$SGCONF`. Only Serviceguard sets it.
@@ -215,13 +269,11 @@ fn nodes(lines: &[Line], options: &ImportOptions) -> Vec<String> {
     if nodes.is_empty() { vec![ALL_NODES.to_owned()] } else { nodes }
 }
 
-fn address(file: &str, line: &Line, subnet: &str, options: &ImportOptions, imported: &mut Imported) -> Part {
+fn address(file: &str, line: &Line, subnet: &str, options: &ImportOptions, imported: &mut Conversion) -> Part {
     let length = prefix(subnet, &line.value);
     if !subnet.contains('/') {
-        let why = format!(
-            "the subnet has no prefix length: /{length} was guessed and may be wrong; check it with `ip address`"
-        );
-        imported.note((file, line.number), ImportOutcome::Differs, &format!("{} {}", line.name, line.value), why);
+        let why = "the subnet has no prefix length, so it was guessed and may be wrong: check it with `ip address`";
+        imported.note((file, line.number), ImportOutcome::Differs, &format!("{}/{length}", line.text()), why);
     }
     Part::ip("ip", format!("{}/{length}", line.value), options.device.clone())
 }
@@ -233,7 +285,7 @@ const CONTROL_SCRIPT: &str = "a control script calls Serviceguard commands (cmru
 
 /// Whether the service has a command. If not, the command is in the control script, and a note lists the known
 /// settings.
-fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Imported) -> bool {
+fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Conversion) -> bool {
     let has = part.keys.iter().any(|(key, _)| *key == "command");
     if !has {
         let times: String = part.keys.iter().map(|(key, value)| format!(", with {key} = {value}")).collect();
@@ -251,7 +303,7 @@ fn apply_package_timeout(
     line: &Line,
     key: &'static str,
     scripts: &mut [&mut Part],
-    imported: &mut Imported,
+    imported: &mut Conversion,
 ) {
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
@@ -294,7 +346,7 @@ impl<'l> Records<'l> {
     }
 
     /// Returns the resources, and notes settings that belong to none of them.
-    fn finished(self, file: &str, imported: &mut Imported) -> Vec<Part> {
+    fn finished(self, file: &str, imported: &mut Conversion) -> Vec<Part> {
         for (line, ..) in &self.early {
             let what = format!("{} {}", line.name, line.value);
             imported.note(
@@ -333,8 +385,20 @@ fn why(name: &str) -> &'static str {
         name if name.starts_with("vxvm") || name.starts_with("cvm") => {
             "VxVM disk groups are not supported: run `vxdg import` and `vxdg deport` from a script resource"
         }
-        name if name.starts_with("pev_") => "set these variables with environment = { … } in a program resource",
-        _ => "pkgctl has no equivalent, or the value is invalid or repeated",
+        name if name.starts_with("pev_") => {
+            "set these variables with environment = { … } in a program resource, or in the script"
+        }
+        "generic_resource_name" => "the package no longer fails over when this resource is down: test it in a `check`",
+        "fs_mount_opt" => "only -o and -r are understood: write the mount options in `options`",
+        "service_halt_timeout" => "only a positive number of seconds is imported: set `stop_timeout`",
+        "auto_run"
+        | "halt_script_timeout"
+        | "priority"
+        | "run_script_timeout"
+        | "service_restart"
+        | "weight_name"
+        | "weight_value" => "the value is invalid or repeated: correct it and import again",
+        _ => "pkgctl has no equivalent",
     }
 }
 
@@ -342,7 +406,7 @@ fn why(name: &str) -> &'static str {
 fn mount_options(given: &str) -> Option<Vec<String>> {
     let words =
         given.split_whitespace().map(|word| if word == "-r" { "ro" } else { word.strip_prefix("-o").unwrap_or(word) });
-    let options = words.flat_map(|word| word.split(',')).filter(|option| !matches!(*option, "" | "defaults" | "rw"));
+    let options = words.flat_map(mount::options);
     options.map(|option| (!option.starts_with('-')).then(|| option.to_owned())).collect()
 }
 
@@ -359,7 +423,8 @@ fn seconds(given: &str) -> Option<String> {
     given.parse().ok().filter(|seconds| *seconds > 0).map(|seconds| Millis::from_secs(seconds).to_string())
 }
 
-/// The subnet's prefix length. If it is not given, it is guessed from the trailing zeros of the subnet address.
+/// The subnet's prefix length. If it is not given, it is guessed from the trailing zeros of the subnet address. A guess
+/// that is too short would capture the traffic to other networks, so it is below 24 only if the address requires that.
 fn prefix(subnet: &str, address: &str) -> String {
     if let Some((_, prefix)) = subnet.split_once('/') {
         return prefix.to_owned();
@@ -367,9 +432,10 @@ fn prefix(subnet: &str, address: &str) -> String {
     let Ok(network) = subnet.parse::<std::net::Ipv4Addr>() else {
         return if address.contains(':') { "64" } else { "24" }.to_owned();
     };
+    let host = address.parse().unwrap_or(network).octets();
     match network.octets() {
-        [_, 0, 0, 0] => 8,
-        [_, _, 0, 0] => 16,
+        [_, 0, 0, 0] if host[1] != 0 => 8,
+        [_, _, 0, 0] if host[2] != 0 => 16,
         [_, _, _, 0] => 24,
         [_, _, _, last] => 32 - last.trailing_zeros(),
     }

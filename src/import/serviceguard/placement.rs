@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use toml::Value;
 
 use super::Line;
-use crate::import::draft::{DraftSpec, ImportOutcome, Imported, sanitize_name};
+use crate::import::draft::{Conversion, DraftSpec, ImportOutcome, sanitize_name};
 
 /// The highest priority in pkgctl, which corresponds to Serviceguard's priority 1.
 const PRIORITY_BEST: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
 /// Sets the placement keys. Returns the numbers of the lines that it has consumed.
-pub(super) fn read(file: &str, lines: &[Line], spec: &mut DraftSpec, imported: &mut Imported) -> BTreeSet<usize> {
+pub(super) fn read(file: &str, lines: &[Line], spec: &mut DraftSpec, imported: &mut Conversion) -> BTreeSet<usize> {
     let has =
         |name: &str, value: &str| lines.iter().any(|line| line.name == name && line.value.eq_ignore_ascii_case(value));
     let mut others: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();

@@ -26,8 +26,8 @@ const NO_EFFECT: [&str; 14] = [
 
 /// Everything that the operator gets, without line numbers.
 fn output(text: &str) -> String {
-    match import(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()) {
-        Ok(Imported { packages, fences, notes }) => {
+    match convert(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()) {
+        Ok(Conversion { packages, fences, notes, .. }) => {
             let notes: Vec<_> = notes.iter().map(|note| (&note.what, &note.why)).collect();
             format!("{:?} {fences:?} {notes:?}", packages.iter().map(|package| &package.text).collect::<Vec<_>>())
         }

@@ -1,6 +1,7 @@
 //! Tests for keepalived settings that an import could easily lose.
 
 use super::*;
+use crate::package::kind::Hook;
 
 /// A file with one instance `v`, with these lines in it and before it.
 fn file(before: &str, within: &str) -> String {
@@ -9,15 +10,87 @@ fn file(before: &str, within: &str) -> String {
 
 const VIP: &str = "virtual_ipaddress {\n 192.0.2.9/24\n }";
 
-fn one(before: &str, within: &str) -> Imported {
+fn one(before: &str, within: &str) -> Conversion {
     read(&[("a.conf", &file(before, &format!("{VIP}\n{within}")))], &["a", "b", "c"])
 }
 
-fn noted(imported: &Imported, outcome: ImportOutcome, file: &str, what: &str) -> bool {
+fn noted(imported: &Conversion, outcome: ImportOutcome, file: &str, what: &str) -> bool {
     let is_noted =
         imported.notes.iter().any(|note| note.outcome == outcome && note.file == file && note.what.contains(what));
     assert!(is_noted, "{what}: {:#?}", imported.notes);
     is_noted
+}
+
+/// The hooks of the first package, as `[NODE] [USER] ROLES: COMMAND`.
+fn hooks(imported: &Conversion) -> Vec<String> {
+    let keys = imported.packages[0].spec.resources.iter().flat_map(|part| &part.keys);
+    let lists = keys.filter(|(key, _)| *key == "hooks").map(|(_, list)| list.clone().try_into::<Vec<Hook>>().unwrap());
+    let describe = |hook: Hook| {
+        let mut words: Vec<&str> = hook.node.iter().map(NodeName::as_str).chain(hook.user.as_deref()).collect();
+        words.extend(hook.when.iter().map(|role| role.word()));
+        format!("{}: {}", words.join(" "), hook.command.join("|"))
+    };
+    lists.flatten().map(describe).collect()
+}
+
+fn unresolved(imported: &Conversion) -> Vec<&str> {
+    imported.packages[0].spec.unresolved.iter().map(|note| note.what.as_str()).collect()
+}
+
+#[test]
+fn notify_scripts_keep_their_arguments_users_and_machines() {
+    let group = "global_defs {\n script_user ha\n}\nvrrp_sync_group g {\n group {\n v\n }\n notify /tell root\n}";
+    let scripts = "notify_master \"/up 'a b' $x\" db\nnotify_backup \"/follow 192.0.2.2\"";
+    let a = file(group, &format!("{VIP}\n{scripts}"));
+    let imported = read(&[("a.conf", &a), ("b.conf", &a.replace("2.2", "2.1"))], &["a", "b"]);
+    let expected = [
+        "db owner: /up|a b|$x",
+        "owner: /tell|GROUP|g|MASTER|0",
+        "a ha standby: /follow|192.0.2.2",
+        "a standby: /tell|GROUP|g|BACKUP|0",
+        "b ha standby: /follow|192.0.2.1",
+        "b standby: /tell|GROUP|g|BACKUP|0",
+        "unhealthy lost: /tell|GROUP|g|FAULT|0",
+    ];
+    assert_eq!(hooks(&imported), expected);
+    assert!(unresolved(&imported).is_empty());
+    assert_eq!(unresolved(&one("", scripts)).len(), 1, "b would follow itself");
+}
+
+#[test]
+fn a_weighted_check_leads_to_backup_and_is_reported_if_it_moved_nothing() {
+    for (weight, is_reported) in [(-20, false), (2, true)] {
+        let script = format!("vrrp_script up {{\n script /up\n weight {weight}\n}}");
+        let lines = format!("{VIP}\ntrack_script {{\n up\n}}\nnotify_backup /backup\nnotify_fault /fault");
+        let [a, b] = ["priority 110", ""].map(|priority| file(&script, &lines).replace("nopreempt", priority));
+        let imported = read(&[("a.conf", &a), ("b.conf", &b)], &["a", "b"]);
+        assert_eq!(hooks(&imported), ["standby unhealthy: /backup", "lost: /fault"]);
+        assert_eq!(imported.notes.iter().any(|note| note.what.contains("weight")), is_reported);
+        assert!(package(&imported, "v").contains("start_timeout = \"4s\""));
+        assert!(package(&imported, "v").contains("failback_after = \"3s\""));
+    }
+}
+
+#[test]
+fn tracked_processes_and_interfaces_and_default_routes_are_imported() {
+    let lists = "track_process {\n p\n}\ntrack_interface {\n eth7\n}\nvirtual_routes {\n default via 192.0.2.1\n}";
+    let imported = one("vrrp_track_process p {\n process nginx\n}", lists);
+    for expected in [r#"["/usr/bin/pgrep", "-x", "nginx"]"#, "eth7/carrier", "0.0.0.0/0"] {
+        assert!(package(&imported, "v").contains(expected), "{expected}");
+    }
+    assert!(unresolved(&imported).is_empty());
+}
+
+#[test]
+fn a_weight_among_several_checks_must_be_resolved() {
+    assert_eq!(unresolved(&one("", "track_interface {\n eth1 weight 5\n eth2\n}")), ["weight of track_interface eth1"]);
+}
+
+#[test]
+fn a_check_that_would_match_the_package_name_must_be_resolved() {
+    let text = file("vrrp_script up {\n script \"pgrep -f nginx\"\n}", &format!("{VIP}\ntrack_script {{\n up\n}}"));
+    assert!(unresolved(&read(&[("a", &text)], &["a", "b"])).is_empty());
+    assert_eq!(unresolved(&read(&[("a", &text.replace(" v ", " nginx_vip "))], &["a", "b"])), ["pgrep -f nginx"]);
 }
 
 #[test]
@@ -34,9 +107,9 @@ fn differences_between_machines_are_reported() {
     for what in ["virtual_ipaddress 192.0.2.10/24", "interface ens3"] {
         noted(&imported, ImportOutcome::ToFillIn, "b.conf", what);
     }
-    for what in ["up as defined in this file", master.split_once('"').unwrap().0] {
-        noted(&imported, ImportOutcome::LeftOut, "b.conf", what);
-    }
+    let text = package(&imported, "v");
+    assert!(text.contains("b) exec /usr/bin/nc -z localhost 81;; *) exec /usr/bin/nc -z localhost 80;;"), "{text}");
+    assert_eq!(hooks(&imported), ["b owner: /usr/bin/env|systemctl|start|tftpd-hpa"]);
     let alike = read(&[("a.conf", &a), ("b.conf", &format!("\n\n{a}"))], &["a", "b"]);
     assert!(alike.notes.iter().all(|note| note.file != "b.conf"), "{:#?}", alike.notes);
     noted(&alike, ImportOutcome::Differs, "a.conf", "two machines");
@@ -48,7 +121,7 @@ fn reversed_script_is_negated() {
         let script = format!("vrrp_script chk {{\n script \"/usr/bin/test -e /etc/maint\"\n {weight}\n}}");
         package(&one(&script, &format!("track_script {{\n chk {tracked}\n }}")), "v").to_owned()
     };
-    let reversed = r#"command = ["/bin/sh", "-c", "! ( /usr/bin/test -e /etc/maint )"]"#;
+    let reversed = r#"command = ["/bin/sh", "-c", "! /usr/bin/test -e /etc/maint"]"#;
     for (weight, tracked) in [("weight 0 reverse", ""), ("", "weight 0 reverse")] {
         let text = maintenance(weight, tracked);
         assert!(text.contains(reversed), "{text}");
@@ -57,27 +130,25 @@ fn reversed_script_is_negated() {
     let service = "vrrp_script chk {\n script \"pidof backup\"\n weight -5 reverse\n}";
     let imported = one(service, "track_script {\n chk\n }");
     let text = package(&imported, "v");
-    assert!(text.contains(r#""! /usr/bin/systemctl is-active --quiet backup""#), "{text}");
-    assert!(imported.notes.iter().any(|note| note.why.contains("weight -5")), "{:#?}", imported.notes);
+    assert!(text.contains(r#""! /usr/bin/env pidof backup""#), "{text}");
+    assert!(imported.notes.iter().any(|note| note.what.contains("weight -5")), "{:#?}", imported.notes);
 }
 
 #[test]
-fn restarted_service_becomes_a_check_and_started_service_a_resource() {
+fn restarted_service_becomes_a_hook_and_started_service_a_resource() {
     let tracked = "track_script {\n chk\n }\nnotify_master";
     let chk = "vrrp_script chk {\n script \"pidof haproxy\"\n}";
     let restarted = one(chk, &format!("{tracked} \"systemctl restart haproxy\""));
     let text = package(&restarted, "v");
-    assert!(text.matches("is-active").count() == 1 && !text.contains("unit ="), "{text}");
-    noted(&restarted, ImportOutcome::Differs, "a.conf", "notify_master systemctl restart haproxy");
-    let alone = one("", "notify_master \"service nginx reload\"");
-    let text = package(&alone, "v");
-    assert!(text.contains("on = \"every-node\"") && text.contains("\"nginx\"]") && !text.contains("unit ="), "{text}");
-    let started = one(chk, &format!("{tracked} \"systemctl start haproxy\""));
+    assert!(text.contains("pidof") && !text.contains("unit ="), "{text}");
+    assert_eq!(hooks(&restarted), ["owner: /usr/bin/env|systemctl|restart|haproxy"]);
+    let started = one(chk, &format!("{tracked} \"systemctl start haproxy\"\nnotify_backup \"systemctl stop haproxy\""));
     let text = package(&started, "v");
     assert!(text.contains("unit = \"haproxy\"") && !text.contains("every-node"), "{text}");
     let instance = |name: &str, ip: u8| {
         format!(
-            "vrrp_instance {name} {{\n interface e0\n virtual_ipaddress {{\n 192.0.2.{ip}\n }}\n notify_master \"systemctl start x\"\n}}\n"
+            "vrrp_instance {name} {{\n interface e0\n virtual_ipaddress {{\n 192.0.2.{ip}\n }}\n notify_master \"systemctl start x\"\n\
+             notify_backup \"systemctl stop x\"\n}}\n"
         )
     };
     let twice = read(&[("a.conf", &[instance("v", 1), instance("w", 2)].concat())], &["a", "b"]);
@@ -105,8 +176,8 @@ fn script_keeps_its_user_and_dropped_keywords_are_reported() {
         |user: &str| format!("{global}vrrp_script chk {{\n script \"/usr/bin/true\"\n {user}\n intervall 9\n}}");
     let imported = one(&script(""), "track_script {\n chk\n }\nvirtual_ipadress {\n 192.0.2.77\n }\nsmtp_alert");
     assert!(package(&imported, "v").contains("user = \"checker\""), "{}", package(&imported, "v"));
-    noted(&imported, ImportOutcome::ToFillIn, "a.conf", "include");
-    for what in ["net_namespace", "intervall 9", "virtual_ipadress", "smtp_alert"] {
+    assert_eq!(unresolved(&imported), ["net_namespace lbns", "include conf.d/*.conf"]);
+    for what in ["intervall 9", "virtual_ipadress"] {
         noted(&imported, ImportOutcome::LeftOut, "a.conf", what);
     }
     assert!(imported.notes.iter().any(|note| note.why.contains("did you mean 'virtual_ipaddress'?")));
@@ -130,7 +201,7 @@ fn script_that_tests_an_owner_only_service_becomes_its_check() {
         let text = package(&imported, "v");
         let words = script.split(' ').map(|word| format!("\"{word}\"")).collect::<Vec<_>>().join(", ");
         let check = format!(
-            "unit = \"shop\"\ncheck = {{ command = [{words}], every = \"3s\", failures = 2, timeout = \"3s\" }}"
+            "unit = \"shop\"\ncheck = {{ command = [{words}], every = \"3s\", failures = 2, on_host = true, timeout = \"3s\" }}"
         );
         assert!(text.contains(&check) && !text.contains("every-node"), "{text}");
         assert_note(&imported, ImportOutcome::Differs, "chk", "on = \"every-node\"");
@@ -141,8 +212,7 @@ fn script_that_tests_an_owner_only_service_becomes_its_check() {
         assert!(text.contains("every-node") && text.ends_with("unit = \"shop\"\n"), "{text}");
     }
     let listed = tracking("ps ax | grep -q [s]hop", "");
-    assert!(!package(&listed, "v").contains("check"), "no check sees the unit's processes");
-    assert_note(&listed, ImportOutcome::Differs, "chk", "already monitors");
+    assert!(package(&listed, "v").contains("[s]hop"));
 }
 
 #[test]
@@ -153,7 +223,7 @@ fn a_file_for_several_machines_is_read_once_for_each() {
         let imported = read(&[("both.conf", &text)], nodes);
         let text = package(&imported, "v");
         assert!(text.contains("nodes = [\"west\", \"east\""), "{text}");
-        assert_eq!(notes(&imported, ImportOutcome::LeftOut).len(), 1, "{:#?}", imported.notes);
+        assert!(text.contains("west) exec true;;"), "{text}");
     }
     let apart = read(&[("east.conf", &text), ("west.conf", &text)], &[]);
     assert!(package(&apart, "v").contains("nodes = [\"west\", \"east\"]"), "{}", package(&apart, "v"));
@@ -162,16 +232,16 @@ fn a_file_for_several_machines_is_read_once_for_each() {
 }
 
 #[test]
-fn protocol_keywords_share_one_note_and_unsupported_ones_get_their_own() {
+fn protocol_keywords_have_no_effect_and_unsupported_ones_are_reported() {
     let protocol =
         "native_ipv6\nadvert_int 1\ngarp_master_delay 3\nunicast_ttl 9\ntrack_src_ip\nmcast_dst_ip 224.0.0.9";
     let blocks = "global_defs {\n vrrp_version 3\n max_auto_priority 9\n}\nbfd_instance far {\n neighbor_ip 192.0.2.2\n}\n\
                   static_routes {\n 192.0.2.64/26 via 192.0.2.1\n}\ngarp_group {\n interface eth0\n}";
     let imported = one(blocks, &format!("{protocol}\ntrack_bfd {{\n far\n}}\nvirtual_routs {{\n}}"));
     let left_out: Vec<&str> = notes(&imported, ImportOutcome::LeftOut).into_iter().map(|(_, what)| what).collect();
-    let together = "advert_int, garp_group, garp_master_delay, max_auto_priority, mcast_dst_ip, native_ipv6, track_src_ip, \
-                    unicast_ttl, vrrp_version";
-    assert_eq!(left_out, ["bfd_instance far", "static_routes", "track_bfd", "virtual_routs", together]);
+    assert_eq!(left_out, ["bfd_instance far", "virtual_routs"]);
+    assert_eq!(unresolved(&imported), ["static_routes", "track_bfd"]);
+    assert_eq!(imported.without_effect.len(), 9);
     let guesses: Vec<&str> =
         imported.notes.iter().filter(|note| note.why.contains("did you mean")).map(|note| note.what.as_str()).collect();
     assert_eq!(guesses, ["virtual_routs"]);
@@ -221,10 +291,12 @@ fn routes_mail_and_escaped_quotes_are_translated() {
     let before = "global_defs {\n notification_email {\n ops@example.org\n }\n}\nvrrp_script up {\n script \"/bin/sh -c \\\"test -e /x\\\"\"\n}";
     let routes = "virtual_routes {\n 10.8.0.0/16 via 192.0.2.1 dev eth0\n 10.9.0.0/16 via 192.0.2.1 table 7\n 10.7.0.0/16 dev eth1\n}";
     let imported = one(before, &format!("smtp_alert\ntrack_script {{\n up\n}}\n{routes}"));
-    let package = parse("v", package(&imported, "v")).map(|package| crate::package::to_toml(&package)).unwrap();
+    let package = package(&imported, "v");
     assert!(package.contains("routes = [{ to = \"10.8.0.0/16\", via = \"192.0.2.1\" }]"), "{package}");
-    assert!(package.contains(r#"'/bin/sh -c "test -e /x"'"#), "{package}");
-    assert_note(&imported, ImportOutcome::ToFillIn, "notification_email", "\"ops@example.org\"]");
-    let left_out: Vec<&str> = notes(&imported, ImportOutcome::LeftOut).into_iter().map(|(_, what)| what).collect();
-    assert_eq!(left_out, ["virtual_routes 10.9.0.0/16 via 192.0.2.1 table 7", "virtual_routes 10.7.0.0/16 dev eth1"]);
+    assert!(package.contains(r#"["/bin/sh", "-c", "test -e /x"]"#), "{package}");
+    assert_note(&imported, ImportOutcome::LeftOut, "notification_email", "\"ops@example.org\"]");
+    assert_eq!(
+        unresolved(&imported),
+        ["virtual_routes 10.9.0.0/16 via 192.0.2.1 table 7", "virtual_routes 10.7.0.0/16 dev eth1"]
+    );
 }

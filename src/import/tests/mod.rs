@@ -10,36 +10,40 @@ use super::*;
 use crate::package::parse;
 
 /// The text of the generated package with this name.
-fn package<'i>(imported: &'i Imported, name: &str) -> &'i str {
+fn package<'i>(imported: &'i Conversion, name: &str) -> &'i str {
     &imported.packages.iter().find(|package| package.name == name).unwrap_or_else(|| panic!("no {name}")).text
 }
 
-fn read(files: &[(&str, &str)], nodes: &[&str]) -> Imported {
+fn read(files: &[(&str, &str)], nodes: &[&str]) -> Conversion {
     let sources: Vec<Source> =
         files.iter().map(|(name, text)| Source { name: (*name).to_owned(), text: (*text).to_owned() }).collect();
     let nodes = nodes.iter().map(|node| NodeName::new(*node).unwrap()).collect();
-    let imported = import(&sources, &ImportOptions { nodes, device: None }).unwrap();
-    for package in imported.packages.iter().filter(|package| !lacks(&imported, &package.name)) {
+    let imported = convert(&sources, &ImportOptions { nodes, device: None }).unwrap();
+    for package in imported
+        .packages
+        .iter()
+        .filter(|package| !lacks(&imported, &package.name) && package.spec.unresolved.is_empty())
+    {
         parse(&package.name, &package.text).unwrap_or_else(|problems| panic!("{problems}\n{}", package.text));
     }
     imported
 }
 
-fn lacks(imported: &Imported, package: &str) -> bool {
+fn lacks(imported: &Conversion, package: &str) -> bool {
     let file = format!("{package}.toml");
     imported.notes.iter().any(|note| note.file == file && note.outcome == ImportOutcome::ToFillIn)
 }
 
-fn notes(imported: &Imported, outcome: ImportOutcome) -> Vec<(usize, &str)> {
+fn notes(imported: &Conversion, outcome: ImportOutcome) -> Vec<(usize, &str)> {
     imported.notes.iter().filter(|note| note.outcome == outcome).map(|note| (note.line, note.what.as_str())).collect()
 }
 
-fn fences(imported: &Imported) -> Vec<String> {
+fn fences(imported: &Conversion) -> Vec<String> {
     imported.fences.iter().map(|fence| format!("{} {} {}", fence.node, fence.agent, fence.options.join(" "))).collect()
 }
 
 /// Asserts that a note with this outcome has `what` in its subject and `why` in its explanation.
-fn assert_note(imported: &Imported, outcome: ImportOutcome, what: &str, why: &str) {
+fn assert_note(imported: &Conversion, outcome: ImportOutcome, what: &str, why: &str) {
     let is_reported =
         imported.notes.iter().any(|note| note.outcome == outcome && note.what.contains(what) && note.why.contains(why));
     assert!(is_reported, "{what}: {why}: {:#?}", imported.notes);
@@ -50,18 +54,14 @@ fn two_load_balancers_become_one_package_with_a_health_check() {
     let files = [("lb2.conf", include_str!("lb2.conf")), ("lb1.conf", include_str!("lb1.conf"))];
     let imported = read(&files, &["lb2", "lb1"]);
     assert_eq!(imported.packages.len(), 1);
-    let expected = r#"name = "front"
-nodes = ["lb1", "lb2"]
-failback = "automatic"
-failback_after = "1s"
-
+    let expected = r#"
 # This resource exists only for its health check: the address runs on a node where the check passes.
 [[resource]]
 kind = "program"
-name = "balancer"
+name = "track"
 on = "every-node"
 command = ["/usr/bin/sleep", "infinity"]
-check = { command = ["/usr/bin/systemctl", "is-active", "--quiet", "haproxy"], every = "2s", failures = 3, timeout = "2s" }
+check = { command = ["/usr/bin/killall", "-0", "haproxy"], every = "2s", failures = 3, on_host = true, timeout = "2s" }
 
 [[resource]]
 kind = "ip"
@@ -74,18 +74,12 @@ name = "ip-2"
 address = "2001:db8::80/64"
 device = "ens18"
 "#;
-    assert_eq!(package(&imported, "front"), expected);
-    let protocol = (4, "advert_int, authentication, enable_script_security, state, virtual_router_id");
-    assert_eq!(
-        notes(&imported, ImportOutcome::LeftOut),
-        [
-            (12, "rise 2"),
-            (38, "virtual_server 192.0.2.80 53"),
-            (12, "rise 2"),
-            (31, "notify /usr/local/bin/tell"),
-            protocol
-        ]
-    );
+    let text = package(&imported, "front");
+    for expected in [expected, r#"nodes = ["lb1", "lb2"]"#, r#""front", "MASTER", "150"], node = "lb1""#] {
+        assert!(text.contains(expected), "{expected}\n{text}");
+    }
+    assert_eq!(notes(&imported, ImportOutcome::LeftOut), [(12, "rise 2"); 2]);
+    assert_eq!(notes(&imported, ImportOutcome::ToFillIn), [(38, "virtual_server 192.0.2.80 53")]);
 }
 
 #[test]
@@ -107,7 +101,7 @@ fn sync_group_becomes_one_package_with_its_started_service() {
     ] {
         assert!(package.contains(line), "{line}\n{package}");
     }
-    assert!(notes(&imported, ImportOutcome::LeftOut).iter().any(|(_, what)| what.starts_with("virtual_routes")));
+    assert!(package.contains(r#"{ to = "0.0.0.0/0", via = "198.51.100.14" }"#), "{package}");
 }
 
 #[test]
@@ -179,11 +173,12 @@ fn cluster_defaults_apply_to_each_resource_and_omissions_are_reported() {
 #[test]
 fn serviceguard_package_keeps_its_order_and_timeouts() {
     let sources = [Source { name: "pkg1.conf".to_owned(), text: include_str!("serviceguard.conf").to_owned() }];
-    let imported = import(&sources, &ImportOptions { nodes: Vec::new(), device: Some("bond0".to_owned()) }).unwrap();
+    let imported = convert(&sources, &ImportOptions { nodes: Vec::new(), device: Some("bond0".to_owned()) }).unwrap();
     let expected = r#"name = "orders"
 description = "Order entry"
 nodes = ["hpa", "hpb"]
 with = ["directory"]
+unresolved = ["service_cmd /opt/orders/bin/server -f", "external_script /etc/cmcluster/orders/prepare.sh"]
 
 [[resource]]
 kind = "volume_group"
@@ -196,6 +191,7 @@ device = "/dev/vgorders/data"
 mount = "/srv/orders"
 type = "ext4"
 options = ["noatime"]
+force_unmount = true
 
 [[resource]]
 kind = "ip"
@@ -212,21 +208,25 @@ name = "orders_srv"
 command = ["/opt/orders/bin/server", "-f"]
 restarts = 3
 stop_timeout = "300s"
+restart_window = "604800s"
 "#;
-    assert_eq!(package(&imported, "orders"), expected);
+    let settings = package(&imported, "orders").split_inclusive('\n').filter(|line| !line.starts_with('#'));
+    assert_eq!(settings.collect::<String>(), expected);
+    let refusal = parse("orders.toml", expected).unwrap_err().to_string();
+    assert!(refusal.contains("resolve them before you delete this key"), "{refusal}");
 }
 
 #[test]
 fn unknown_malformed_and_mixed_files_are_rejected() {
     let one = |text: &str| {
-        import(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()).unwrap_err()
+        convert(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()).unwrap_err()
     };
     assert_eq!(one("hello\n"), Unread::Unknown("f".to_owned()));
     assert!(matches!(one("vrrp_instance a {\n"), Unread::Broken { line: 1, .. }));
     assert!(matches!(one("<cib>\n<configuration>\n</cib>"), Unread::Broken { line: 3, .. }));
     let two = [("a", "vrrp_instance a {\n}\n"), ("b", "package_name x\n")]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.to_owned() });
-    assert_eq!(import(&two, &ImportOptions::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));
+    assert_eq!(convert(&two, &ImportOptions::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn input_that_must_be_converted_or_exceeds_a_limit_is_refused_with_the_cause() {
         (format!("package_name p\n{}", "vg x\n".repeat(5000)), "more than 5000 parameters"),
     ] {
         let refusal =
-            import(&[Source { name: "f".to_owned(), text }], &ImportOptions::default()).unwrap_err().to_string();
+            convert(&[Source { name: "f".to_owned(), text }], &ImportOptions::default()).unwrap_err().to_string();
         assert!(refusal.contains(cause), "{refusal}");
     }
 }

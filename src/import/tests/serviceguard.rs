@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn one(lines: &str) -> Imported {
+fn one(lines: &str) -> Conversion {
     let text = format!("package_name shop\nnode_name hpa\nnode_name hpb\n{lines}\n");
     read(&[("shop.conf", &text)], &[])
 }
@@ -72,7 +72,7 @@ fn placement_and_dependencies_are_imported() {
                 dependency_name c\ndependency_condition far = up\ndependency_location different_node\n\
                 service_name till\nservice_cmd /opt/till\n";
     let sources = [Source { name: "shop.conf".to_owned(), text: text.to_owned() }];
-    let imported = import(&sources, &ImportOptions::default()).unwrap();
+    let imported = convert(&sources, &ImportOptions::default()).unwrap();
     let text = package(&imported, "shop");
     for line in
         ["nodes = [\"*\"]", "placement = \"fewest\"", "after = [\"DB\", \"far\"]", "apart_from = [\"test\", \"far\"]"]
@@ -114,4 +114,36 @@ fn a_repeated_parameter_is_reported_and_the_file_stays_valid() {
     let imported = one("priority 1\npriority 2\nservice_restart 1\nservice_restart 2\nservice_name a\nservice_cmd /a");
     assert_eq!(notes(&imported, ImportOutcome::LeftOut), [(5, "priority 2"), (7, "service_restart 2")]);
     assert!(!lacks(&imported, "shop"));
+}
+
+#[test]
+fn mounts_and_services_keep_the_defaults_of_serviceguard() {
+    let imported = one("fs_name /dev/vg/lv\nfs_directory /srv//x/\nfs_type xfs\nservice_name a\nservice_cmd /a");
+    let text = package(&imported, "shop");
+    for line in ["mount = \"/srv/x\"", "force_unmount = true", "restarts = 0"] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+}
+
+#[test]
+fn a_service_that_may_watch_other_processes_must_be_resolved() {
+    for lines in [
+        "service_cmd /opt/loop\nexternal_script /opt/start",
+        "service_cmd /opt/oramon.sh",
+        "service_cmd /usr/sbin/cmresserviced /dev/sdx",
+        "service_cmd \"while pgrep db; do sleep 5; done\"",
+    ] {
+        let imported = one(&format!("service_name a\n{lines}"));
+        assert_note(&imported, ImportOutcome::ToFillIn, "service_cmd", "only its own processes");
+        assert!(parse("shop", package(&imported, "shop")).is_err());
+    }
+    assert_eq!(notes(&one("service_name a\nservice_cmd /usr/bin/mongod"), ImportOutcome::ToFillIn), []);
+}
+
+#[test]
+fn a_guessed_subnet_is_no_wider_than_the_address_requires() {
+    for (address, length) in [("10.0.0.9", 24), ("10.0.3.9", 16), ("10.2.0.9", 8)] {
+        let imported = one(&format!("ip_subnet 10.0.0.0\nip_address {address}"));
+        assert!(package(&imported, "shop").contains(&format!("{address}/{length}")), "{address}");
+    }
 }

@@ -9,7 +9,10 @@ pub fn run(bytes: &[u8]) -> bool {
     let Ok(imported) = import(&[source], &ImportOptions::default()) else { return false };
     for package in &imported.packages {
         let file = format!("{}.toml", package.name);
-        let is_noted = imported.notes.iter().any(|note| note.file == file && note.outcome == ImportOutcome::ToFillIn);
+        // The note for an unresolved difference points at the source file.
+        let noted_in = if package.text.contains("\nunresolved = ") { "f" } else { &file };
+        let is_noted =
+            imported.notes.iter().any(|note| note.file == noted_in && note.outcome == ImportOutcome::ToFillIn);
         assert!(package.text.parse::<toml::Table>().is_ok(), "{}", package.text);
         assert!(!package.name.contains('/') && (is_noted || parse(&file, &package.text).is_ok()), "{}", package.text);
     }

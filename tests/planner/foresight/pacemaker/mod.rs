@@ -16,8 +16,19 @@ use super::*;
 
 const SEEDS: u64 = 30;
 /// Parts of notes that do not excuse a stopped resource.
-const HARMLESS: [&str; 6] =
-    ["advisory", "failback", "no equivalent", "optional ordering", "replica seed", "serialization"];
+const HARMLESS: [&str; 9] = [
+    "advisory",
+    "completely or not at all",
+    "only the one that failed",
+    "runs this clone, so",
+    "failback",
+    "no equivalent",
+    "optional ordering",
+    "replica seed",
+    "serialization",
+];
+/// Parts of notes about a mandatory colocation that was dropped.
+const BREAKS_COLOCATION: [&str; 2] = ["anti-colocation of clones", "on the same node"];
 /// Parts of notes about an order that was dropped. Pacemaker lets a stopped resource block those that are serialized after it.
 const NO_LONGER_WAITS: [&str; 3] = ["no longer waits", "cannot wait", "serialization"];
 
@@ -42,9 +53,16 @@ fn simulate(program: &Path, cib: &str) -> Placement {
     placement
 }
 
+/// Parses a package as if the operator had accepted its unresolved differences, unless they can violate a colocation.
+fn accept(text: &str) -> Option<Package> {
+    let is_accepted = !BREAKS_COLOCATION.iter().any(|part| text.contains(part));
+    let lines: Vec<&str> = text.lines().filter(|line| !(is_accepted && line.starts_with("unresolved ="))).collect();
+    parse("p", &lines.join("\n")).ok()
+}
+
 /// Runs the packages that `init` accepts, then loses a node.
 fn plan(imported: &Imported, lost: Option<u64>) -> Placement {
-    let packages: Vec<Package> = imported.packages.iter().filter_map(|draft| parse("p", &draft.text).ok()).collect();
+    let packages: Vec<Package> = imported.packages.iter().filter_map(|draft| accept(&draft.text)).collect();
     let program = parse("p", "name = 'p'\nnodes = ['n1']\n[[resource]]\nkind = 'program'\ncommand = ['/x']").unwrap();
     let mut world = World::new(0, 3, false);
     // A package is refused until those that it names exist. The world has no replicas or every-node instances.

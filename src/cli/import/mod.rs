@@ -1,6 +1,8 @@
 //! `pkgctl import FILE…`: converts another failover manager's configuration to package files. The cluster is not
 //! changed.
 
+mod report;
+
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -11,7 +13,7 @@ use super::init::read;
 use super::new_file;
 use super::print::Out;
 use crate::bounded::{self, Limit};
-use crate::import::{FenceDraft, ImportOptions, ImportOutcome, Imported, Note, Source, import as read_all};
+use crate::import::{Conversion, FenceDraft, ImportOptions, Source, convert};
 use crate::package::NodeName;
 
 /// A CIB of some thousand resources has a few megabytes.
@@ -43,6 +45,11 @@ pub struct ImportArgs {
 
 /// Converts the input files, writes the results, and reports the settings that could not be converted exactly.
 pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
+    import_with(out, verb, false)
+}
+
+/// With `verbose`, the report also lists the settings without effect.
+pub(super) fn import_with(out: &Out, verb: &ImportArgs, verbose: bool) -> Result<(), Failed> {
     let mut sources = Vec::new();
     for path in &verb.files {
         let name = path.display().to_string();
@@ -51,11 +58,15 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
         sources.push(Source { name, text });
     }
     let options = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
-    let imported = read_all(&sources, &options).map_err(|error| Failed::usage(error.to_string()))?;
+    let imported = convert(&sources, &options).map_err(|error| Failed::usage(error.to_string()))?;
     let files = write(&verb.to, &imported)?;
-    print_notes(out, &imported);
-    print_next_steps(out, &imported, &files);
-    let found = serde_json::json!({ "changed": !files.is_empty(), "files": files, "packages": imported.packages, "notes": imported.notes });
+    for line in [report::notes(&imported, verbose), report::next_steps(&imported, &verb.to, &files)].concat() {
+        out.say(&line);
+    }
+    let found = serde_json::json!({
+        "changed": !files.is_empty(), "files": files, "packages": imported.packages, "notes": imported.notes,
+        "without_effect": imported.without_effect,
+    });
     if imported.packages.is_empty() {
         return Err(Failed::outcome(
             "the input contains nothing that can be imported as a package; see above".to_owned(),
@@ -86,7 +97,7 @@ fn fence_file(fences: &[FenceDraft], index: usize) -> String {
 }
 
 /// Writes all files, or none if any of them already exists.
-fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
+fn write(to: &Path, imported: &Conversion) -> Result<Vec<PathBuf>, Failed> {
     let packages = imported.packages.iter().map(|package| {
         let mode = if package.has_secret() { new_file::PRIVATE } else { 0o644 };
         (to.join(format!("{}.toml", package.name)), package.text.clone(), mode)
@@ -116,42 +127,6 @@ fn write(to: &Path, imported: &Imported) -> Result<Vec<PathBuf>, Failed> {
     Ok(files.into_iter().map(|(path, ..)| path).collect())
 }
 
-fn print_notes(out: &Out, imported: &Imported) {
-    for (outcome, head) in [
-        (ImportOutcome::LeftOut, "not imported:"),
-        (ImportOutcome::Differs, "imported with differences:"),
-        (ImportOutcome::ToFillIn, "to be filled in or corrected:"),
-    ] {
-        let notes: Vec<&Note> = imported.notes.iter().filter(|note| note.outcome == outcome).collect();
-        if !notes.is_empty() {
-            out.say(head);
-            notes.iter().for_each(|note| out.say(&line(note)));
-        }
-    }
-}
-
-fn print_next_steps(out: &Out, imported: &Imported, files: &[PathBuf]) {
-    for (fence, path) in imported.fences.iter().zip(files.iter().skip(imported.packages.len())) {
-        let (node, agent, path) = (&fence.node, &fence.agent, path.display());
-        let command =
-            fence.level().map_or_else(|| format!("set {node}"), |level| format!("add {node} --level {level}"));
-        out.say(&format!("wrote {path}; next: pkgctl fence {command} --agent /usr/sbin/{agent} --option-file {path}"));
-    }
-    for (package, path) in imported.packages.iter().zip(files) {
-        let shown = path.display();
-        out.say(&format!(
-            "wrote {shown}; next: pkgctl check {} -f {shown}, pkgctl init {} -f {shown}",
-            package.name, package.name
-        ));
-    }
-}
-
-/// Formats a note. Control characters from the input files are replaced to protect the terminal.
-fn line(note: &Note) -> String {
-    let shown = |text: &str| text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect::<String>();
-    format!("  {}:{}: {}: {}", shown(&note.file), note.line, shown(&note.what), shown(&note.why))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,7 +136,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let to = dir.path().join("new/packages");
         let text = "package_name till\nnode_name a\nservice_name till\nservice_cmd /opt/till\n".to_owned();
-        let imported = read_all(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
+        let imported = convert(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
         assert_eq!(write(&to, &imported).unwrap(), [to.join("till.toml")]);
         let again = write(&to, &imported).unwrap_err().message;
         assert!(again.contains("already exists"), "{again}");
@@ -172,7 +147,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let text =
             "package_name till\nnode_name a\nservice_name till\nservice_cmd \"/opt/till --password=x\"\n".to_owned();
-        let imported = read_all(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
+        let imported = convert(&[Source { name: "till.conf".to_owned(), text }], &ImportOptions::default()).unwrap();
         let permissions = fs::metadata(&write(dir.path(), &imported).unwrap()[0]).unwrap().permissions();
         assert_eq!(std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o777, 0o600);
     }

@@ -1,5 +1,7 @@
 //! Tests for the translation of CIB resources, constraints and fence devices.
 
+mod behaviour;
+
 use super::*;
 
 fn pairs(set: &str, pairs: &[(&str, &str)]) -> String {
@@ -13,7 +15,7 @@ fn primitive(id: &str, agent: &str, within: &str) -> String {
     format!("<primitive id=\"{id}\" class=\"ocf\" provider=\"{provider}\" type=\"{agent}\">{within}</primitive>")
 }
 
-fn cib(resources: &str, constraints: &str) -> Imported {
+fn cib(resources: &str, constraints: &str) -> Conversion {
     let standby = pairs("instance_attributes", &[("standby", "on")]);
     let text = format!(
         "<cib><configuration><nodes><node uname=\"east\"/><node uname=\"west\">{standby}</node></nodes>\n\
@@ -175,7 +177,7 @@ fn sets_of_resources_and_of_attributes_follow_pacemakers_rules() {
     let imported = cib(&resources, order);
     assert!(package(&imported, "a").contains("state = \"high\""), "{}", package(&imported, "a"));
     assert!(package(&imported, "c").contains("after = [\"a\", \"b\"]") && !package(&imported, "b").contains("after"));
-    assert_note(&imported, ImportOutcome::LeftOut, "ruled", "depend on a rule");
+    assert_note(&imported, ImportOutcome::ToFillIn, "ruled", "depend on a rule");
     assert_note(&imported, ImportOutcome::LeftOut, "s", "serialization");
 }
 
@@ -202,8 +204,8 @@ fn a_cycle_between_packages_is_broken_and_reported() {
     let resources = format!("<group id=\"g\">{}{}</group>{}", dummy("a", &[]), dummy("c", &[]), dummy("b", &[]));
     let imported =
         cib(&resources, "<rsc_order id=\"ab\" first=\"a\" then=\"b\"/><rsc_order id=\"bc\" first=\"b\" then=\"c\"/>");
-    assert!(package(&imported, "b").contains("after = [\"g\"]") && !package(&imported, "g").contains("after"));
-    assert_note(&imported, ImportOutcome::LeftOut, "bc", "cycle");
+    assert!(package(&imported, "b").contains("after = [\"g\"]") && !package(&imported, "g").contains("after ="));
+    assert_note(&imported, ImportOutcome::ToFillIn, "bc", "cycle");
 }
 
 #[test]
@@ -249,7 +251,7 @@ fn preferences_and_capacities_follow_renamed_nodes() {
     let imported = read(&[("cib.xml", &text("99"))], &["a", "b"]);
     let keys = "nodes = [\"b\", \"a\"]\nfailback = \"automatic\"\nfailback_after = \"1s\"\npriority = 10\nneeds = { memory = 8 }\n";
     assert!(package(&imported, "db").contains(keys), "{}", package(&imported, "db"));
-    assert_note(&imported, ImportOutcome::Differs, "east", "renamed to a");
+    assert_note(&imported, ImportOutcome::Differs, "east becomes a", "renamed");
     for command in ["node set a memory=16", "node set b memory=0"] {
         assert_note(&imported, ImportOutcome::ToFillIn, "capacity", command);
     }
@@ -302,5 +304,5 @@ fn a_copy_that_may_not_be_promoted_is_reported_as_lost() {
     let imported =
         cib(&clone, "<rsc_location id=\"l\" rsc=\"dbs\" role=\"Master\" node=\"west\" score=\"-INFINITY\"/>");
     assert!(package(&imported, "dbs").contains("nodes = [\"east\"]"));
-    assert_note(&imported, ImportOutcome::Differs, "db", "also run it on west");
+    assert_note(&imported, ImportOutcome::Differs, "db on west", "also run it there");
 }

@@ -1,0 +1,100 @@
+//! Imported keepalived scripts run at the same moments as before, and see the host's processes.
+
+use std::fs;
+
+use pkgctl::lab::{Direction, floating_address};
+
+use super::bench::Bench;
+use super::stops::script;
+use super::templates::on;
+use super::updates::{cluster, expect, pid};
+
+/// Imports a pair without preemption, and returns the package file. `PEER` stands for the other machine.
+fn import(bench: &Bench, check: &str, notify: &str) -> String {
+    let directory = bench.lab.scratch().display().to_string();
+    let [first, second] = [("n1", "n2", 150), ("n2", "n1", 100)].map(|(node, peer, priority)| {
+        let path = format!("{directory}/{node}.conf");
+        let text = format!(
+            "vrrp_script watch {{\n script {check}\n interval 0.2\n timeout 20\n}}\n\
+             vrrp_instance testpkg1 {{\n interface eth0\n nopreempt\n priority {priority}\n\
+             virtual_ipaddress {{\n {}/24\n }}\n track_script {{\n watch\n }}\n {}\n}}\n",
+            floating_address(0),
+            notify.replace("PEER", peer)
+        );
+        fs::write(&path, text).unwrap();
+        path
+    });
+    bench.ctl("n1", &["import", &first, &second, "--nodes", "n1,n2", "--to", &directory]);
+    format!("{directory}/testpkg1.toml")
+}
+
+#[lab]
+fn notify_scripts_follow_each_nodes_role() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    let check = script(&bench, "check", "[ ! -e $0.$PKG_NODE ]");
+    let record = format!("echo \"$* $(ip -o address | grep -c {}/)\" >>$0.$PKG_NODE; exit 1", floating_address(0));
+    let notify = script(&bench, "notify", &record);
+    let file = import(&bench, &check, &format!("notify \"{notify} PEER\""));
+    let calls = |node: &str| fs::read_to_string(format!("{notify}.{node}")).unwrap_or_default();
+    let until_states = |node: &str, expected: &str| {
+        let states = || calls(node).lines().filter_map(|call| call.split(' ').nth(3)).collect::<Vec<_>>().join(" ");
+        bench.until(&format!("{node} was told {expected}"), || states().len() >= expected.len());
+        assert_eq!(states(), expected, "{node}");
+    };
+    // The failing check makes n1 the first owner, however slowly it starts.
+    fs::write(format!("{check}.n2"), "").unwrap();
+    bench.run_definition(&fs::read_to_string(file).unwrap());
+    fs::remove_file(format!("{check}.n2")).unwrap();
+    until_states("n2", "BACKUP");
+    assert_eq!(calls("n1"), "n2 INSTANCE testpkg1 MASTER 150 1\n");
+    assert_eq!(calls("n2"), "n1 INSTANCE testpkg1 BACKUP 100 0\n");
+
+    assert!(bench.cluster()["cluster"]["warnings"].to_string().contains("a hook has not succeeded"));
+    bench.kill_role("n1", "agent");
+    bench.agent_up("n1");
+    fs::write(format!("{check}.n1"), "").unwrap();
+    until_states("n2", "BACKUP MASTER");
+    assert!(calls("n1").ends_with("FAULT 150 0\n"), "the address is removed first: {}", calls("n1"));
+    fs::remove_file(format!("{check}.n1")).unwrap();
+    until_states("n1", "MASTER FAULT BACKUP");
+
+    bench.wait_for_all_nodes();
+    bench.lab.cut("n2", Direction::Both).unwrap();
+    until_states("n2", "BACKUP MASTER FAULT BACKUP");
+    until_states("n1", "MASTER FAULT BACKUP MASTER");
+    bench.lab.power_off("n2").unwrap();
+    fs::remove_file(format!("{notify}.n2")).unwrap();
+    bench.lab.power_on("n2").unwrap();
+    bench.until("n2 is a backup after its reboot", || calls("n2").contains("BACKUP"));
+
+    bench.wait_for_all_nodes();
+    fs::write(format!("{check}.n2"), "").unwrap();
+    bench.until("n2 has a fault", || calls("n2").ends_with("FAULT 100 0\n"));
+    bench.ctl("n1", &["stop", "testpkg1", "--node", "n1", "--no-wait"]);
+    until_states("n1", "MASTER FAULT BACKUP MASTER STOP");
+    bench.until("n2 refuses the promotion", || bench.package().to_string().contains("a hook sets require_healthy"));
+    assert!(!calls("n2").contains("MASTER"));
+    bench.ctl("n1", &["halt", "testpkg1"]);
+    bench.until("the standby is stopped", || calls("n2").contains("STOP"));
+}
+
+#[lab]
+fn a_tracking_script_sees_and_restarts_a_process_on_the_host() {
+    let Some(bench) = cluster(&["n1", "n2"]) else { return };
+    let check = script(&bench, "check", "pidof server || systemctl stop keepalived");
+    let file = import(&bench, &check, "");
+    expect(bench.try_ctl("n1", &["init", "testpkg1", "-f", &file]), 2, "add `exit 1`");
+
+    script(&bench, "check", "pkill -0 -xf 'sleep 100[12]' && echo >>$0.$PKG_NODE && exit\nsleep 1002 &");
+    let passes = || fs::read(format!("{check}.n1")).unwrap_or_default().len();
+    on(&bench, "n1", "setsid sleep 1001 </dev/null >/dev/null 2>&1 &");
+    bench.until("the service runs", || pid(&bench, "n1", "1001").is_some());
+    bench.run_definition(&fs::read_to_string(file).unwrap());
+    bench.until("the script finds the service", || passes() > 0);
+    assert_eq!(pid(&bench, "n1", "1002"), None);
+
+    // n2 had no service, so its script has started one.
+    bench.until("a later check finds that service", || fs::exists(format!("{check}.n2")).unwrap());
+    bench.ctl("n1", &["halt", "testpkg1"]);
+    assert!(pid(&bench, "n2", "1002").is_some());
+}
