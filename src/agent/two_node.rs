@@ -68,6 +68,8 @@ impl<P: Platform> EventLoop<P> {
         {
             self.peer_watch.relayed = mode.changed;
             self.send_to_keeper(ToKeeper::TwoNode { on: mode.on, index: mode.changed });
+            // After a crash, there may be no peer to confirm that the change was committed.
+            self.consensus.sync_commit_mark();
         }
     }
 

@@ -198,15 +198,21 @@ impl LogStore {
     /// # Errors
     /// When the store has failed or is closed.
     pub fn write_committed(&self) -> io::Result<()> {
+        self.queue_committed(false)
+    }
+
+    /// Queues a write of the commit mark. A durable one repeats an unchanged mark, which may not be synced yet.
+    pub(crate) fn queue_committed(&self, durable: bool) -> io::Result<()> {
         self.health.check()?;
         self.queue.check_open()?;
         // Queued under the lock, like everything else, so that no mark overtakes a newer one.
         let mut memory = self.memory();
+        memory.commit_moved |= durable;
         let (doing, writes) = ("writing the commit mark", memory.committed_writes());
         if writes.is_empty() {
             return Ok(());
         }
-        self.queue.push(Op { doing, writes, durable: false, tail: TailStep::Keep, done: None })
+        self.queue.push(Op { doing, writes, durable, tail: TailStep::Keep, done: None })
     }
 
     /// Removes all entries after `last`, or all entries if `None`. They are deleted in batches, starting from the end.
