@@ -224,7 +224,9 @@ fn omit(file: &str, line: &Line, spec: &mut DraftSpec, imported: &mut Conversion
 /// Whether a service's command appears to watch an application instead of running it.
 fn is_monitor(command: &str) -> bool {
     let lower = command.to_ascii_lowercase();
-    let mut words = lower.split(|c: char| !c.is_ascii_alphabetic());
+    // Only a file's name and its own directory indicate its purpose.
+    let names = lower.split_whitespace().flat_map(|path| path.rsplit('/').take(2));
+    let mut words = names.flat_map(|name| name.split(|c: char| !c.is_ascii_alphabetic()));
     let suggests_monitor = |word: &str| match word {
         // The first two are Serviceguard's own disk monitors.
         "cmresserviced" | "cmvolmond" | "watch" | "check" => true,

@@ -130,6 +130,7 @@ fn a_service_that_may_watch_other_processes_must_be_resolved() {
     for lines in [
         "service_cmd /opt/loop\nexternal_script /opt/start",
         "service_cmd /opt/oramon.sh",
+        "service_cmd /opt/shop/monitor/run.sh",
         "service_cmd /usr/sbin/cmresserviced /dev/sdx",
         "service_cmd \"while pgrep db; do sleep 5; done\"",
     ] {
@@ -137,7 +138,9 @@ fn a_service_that_may_watch_other_processes_must_be_resolved() {
         assert_note(&imported, ImportOutcome::ToFillIn, "service_cmd", "only its own processes");
         assert!(parse("shop", package(&imported, "shop")).is_err());
     }
-    assert_eq!(notes(&one("service_name a\nservice_cmd /usr/bin/mongod"), ImportOutcome::ToFillIn), []);
+    for server in ["/usr/bin/mongod", "/opt/check-in/bin/server"] {
+        assert_eq!(notes(&one(&format!("service_name a\nservice_cmd {server}")), ImportOutcome::ToFillIn), []);
+    }
 }
 
 #[test]
