@@ -129,7 +129,7 @@ impl Database {
     /// The error output of `psql`.
     pub fn sql(&self, lab: &Lab, server: SocketAddr, sql: &str) -> Result<String, String> {
         let target = format!(
-            "host={} port={} user={} dbname=postgres connect_timeout=2",
+            "host={} port={} user={} dbname=postgres connect_timeout=10",
             server.ip(),
             server.port(),
             self.user()
