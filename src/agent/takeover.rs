@@ -26,8 +26,8 @@ pub(super) struct Takeover<P: Platform> {
     pub(super) fencer: Fencer<P>,
     pub(super) view: LocalView,
     has_stopped_raft: Arc<AtomicBool>,
-    /// Closed when the agent must restart.
-    restart: (async_channel::Sender<()>, async_channel::Receiver<()>),
+    /// Closed when the agent must restart. The `Arc` keeps [`Agent`] `Unpin`, which a receiver is not.
+    restart: Arc<(async_channel::Sender<()>, async_channel::Receiver<()>)>,
 }
 
 impl<P: Platform> Agent<P> {
@@ -40,7 +40,7 @@ impl<P: Platform> Agent<P> {
 
 impl<P: Platform> Takeover<P> {
     pub(super) fn new(fencer: Fencer<P>, view: LocalView) -> Self {
-        Self { fencer, view, has_stopped_raft: Arc::default(), restart: async_channel::bounded(1) }
+        Self { fencer, view, has_stopped_raft: Arc::default(), restart: Arc::new(async_channel::bounded(1)) }
     }
 
     pub(super) fn has_stopped_raft(&self) -> bool {
