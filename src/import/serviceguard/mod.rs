@@ -224,8 +224,9 @@ fn omit(file: &str, line: &Line, spec: &mut DraftSpec, imported: &mut Conversion
 /// Whether a service's command appears to watch an application instead of running it.
 fn is_monitor(command: &str) -> bool {
     let lower = command.to_ascii_lowercase();
-    // Only a file's name and its own directory indicate its purpose.
-    let names = lower.split_whitespace().flat_map(|path| path.rsplit('/').take(2));
+    // Only a file's name and its application's directory indicate its purpose.
+    let is_specific = |name: &&str| !matches!(*name, "bin" | "sbin" | "libexec" | "scripts");
+    let names = lower.split_whitespace().flat_map(|path| path.rsplit('/').filter(is_specific).take(2));
     let mut words = names.flat_map(|name| name.split(|c: char| !c.is_ascii_alphabetic()));
     let suggests_monitor = |word: &str| match word {
         // The first two are Serviceguard's own disk monitors.

@@ -131,6 +131,7 @@ fn a_service_that_may_watch_other_processes_must_be_resolved() {
         "service_cmd /opt/loop\nexternal_script /opt/start",
         "service_cmd /opt/oramon.sh",
         "service_cmd /opt/shop/monitor/run.sh",
+        "service_cmd /opt/monitor/bin/run",
         "service_cmd /usr/sbin/cmresserviced /dev/sdx",
         "service_cmd \"while pgrep db; do sleep 5; done\"",
     ] {
@@ -138,7 +139,7 @@ fn a_service_that_may_watch_other_processes_must_be_resolved() {
         assert_note(&imported, ImportOutcome::ToFillIn, "service_cmd", "only its own processes");
         assert!(parse("shop", package(&imported, "shop")).is_err());
     }
-    for server in ["/usr/bin/mongod", "/opt/check-in/bin/server"] {
+    for server in ["/usr/bin/mongod", "/opt/check-in/shop/bin/server"] {
         assert_eq!(notes(&one(&format!("service_name a\nservice_cmd {server}")), ImportOutcome::ToFillIn), []);
     }
 }
