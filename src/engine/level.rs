@@ -269,6 +269,18 @@ mod tests {
     }
 
     #[test]
+    fn hooks_host_checks_and_forced_unmounts_require_level_four() {
+        for resource in [
+            "kind = 'script'\nunfenced = true\nhooks = [{ when = ['owner'], command = ['/x'] }]",
+            "kind = 'program'\ncommand = ['/x']\ncheck = { command = ['/y'], on_host = true }",
+            "kind = 'filesystem'\ndevice = '/dev/sdx'\nmount = '/srv/x'\ntype = 'xfs'\nunfenced = true\nforce_unmount = true",
+        ] {
+            let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\n{resource}");
+            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), Level::FOURTH, "{text}");
+        }
+    }
+
+    #[test]
     fn only_a_uuid_that_must_be_searched_requires_level_four() {
         for (lun, unfenced, level) in [
             ("/dev/sdx", false, Level::FOURTH),

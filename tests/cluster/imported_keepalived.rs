@@ -28,6 +28,14 @@ fn import(bench: &Bench, check: &str, notify: &str) -> String {
     format!("{directory}/testpkg1.toml")
 }
 
+/// Waits until a notify script that logs its arguments has been called with exactly these states.
+fn until_notified(bench: &Bench, notify: &str, node: &str, expected: &str) {
+    let calls = || fs::read_to_string(format!("{notify}.{node}")).unwrap_or_default();
+    let states = || calls().lines().filter_map(|call| call.split(' ').nth(3)).collect::<Vec<_>>().join(" ");
+    bench.until(&format!("{node} was told {expected}"), || states().len() >= expected.len());
+    assert_eq!(states(), expected, "{node}");
+}
+
 #[lab]
 fn notify_scripts_follow_each_nodes_role() {
     let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
@@ -36,11 +44,7 @@ fn notify_scripts_follow_each_nodes_role() {
     let notify = script(&bench, "notify", &record);
     let file = import(&bench, &check, &format!("notify \"{notify} PEER\""));
     let calls = |node: &str| fs::read_to_string(format!("{notify}.{node}")).unwrap_or_default();
-    let until_states = |node: &str, expected: &str| {
-        let states = || calls(node).lines().filter_map(|call| call.split(' ').nth(3)).collect::<Vec<_>>().join(" ");
-        bench.until(&format!("{node} was told {expected}"), || states().len() >= expected.len());
-        assert_eq!(states(), expected, "{node}");
-    };
+    let until_states = |node: &str, expected: &str| until_notified(&bench, &notify, node, expected);
     // The failing check makes n1 the first owner, however slowly it starts.
     fs::write(format!("{check}.n2"), "").unwrap();
     bench.run_definition(&fs::read_to_string(file).unwrap());
@@ -76,6 +80,43 @@ fn notify_scripts_follow_each_nodes_role() {
     assert!(!calls("n2").contains("MASTER"));
     bench.ctl("n1", &["halt", "testpkg1"]);
     bench.until("the standby is stopped", || calls("n2").contains("STOP"));
+}
+
+#[lab]
+fn notify_scripts_follow_maintenance_an_update_a_drain_and_lost_links() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    for (node, host) in [("n1", 1), ("n2", 2)] {
+        // track_interface reads sysfs, which shows the links of the namespace that mounted it.
+        on(&bench, node, "mount -t sysfs sysfs /sys");
+        let link = "ip link add $l up type veth peer name $l-wire; ip link set $l-wire up";
+        on(&bench, node, &format!("for l in lan wan; do {link}; done; ip address add 192.0.2.{host}/24 dev lan"));
+    }
+    let [old, new] = ["old-notify", "new-notify"].map(|name| script(&bench, name, "echo \"$*\" >>$0.$PKG_NODE"));
+    let links = "virtual_ipaddress_excluded {\n 192.0.2.9/24 dev lan\n }\n track_interface {\n wan\n }";
+    let file = import(&bench, "/bin/true", &format!("{links}\n notify \"{old} PEER\""));
+    let definition = fs::read_to_string(&file).unwrap();
+    bench.run_definition(&definition);
+    let (first, second) = if bench.owner() == "n1" { ("n1", "n2") } else { ("n2", "n1") };
+    until_notified(&bench, &old, second, "BACKUP");
+
+    bench.ctl("n3", &["maintenance", "on", "testpkg1"]);
+    fs::write(&file, definition.replace(&old, &new)).unwrap();
+    bench.ctl("n3", &["apply", &file]);
+    bench.ctl("n3", &["maintenance", "off", "testpkg1"]);
+    bench.ctl("n3", &["node", "drain", first]);
+    until_notified(&bench, &new, second, "MASTER");
+    until_notified(&bench, &new, first, "BACKUP");
+    until_notified(&bench, &old, first, "MASTER");
+    bench.ctl("n3", &["node", "undrain", first]);
+
+    on(&bench, second, "ip link set lan-wire down");
+    until_notified(&bench, &new, first, "BACKUP MASTER");
+    on(&bench, second, "ip link set lan-wire up");
+    until_notified(&bench, &new, second, "MASTER FAULT BACKUP");
+
+    on(&bench, first, "ip link set wan-wire down");
+    until_notified(&bench, &new, second, "MASTER FAULT BACKUP MASTER");
+    until_notified(&bench, &new, first, "BACKUP MASTER FAULT");
 }
 
 #[lab]
