@@ -372,6 +372,7 @@ impl<P: Platform> EventLoop<P> {
         self.report_node_state();
         self.relay_keep_running();
         self.relay_two_node();
+        self.sync_pair_state(now);
         self.watch_peer(now);
         if self.current {
             self.bind_units();

@@ -16,17 +16,22 @@ use super::takeover::Takeover;
 use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::two_node::SILENCE_MIN;
-use crate::engine::{LogIndex, NodeId, SessionId, VoterTime, fence};
+use crate::engine::{LogIndex, NodeId, SessionId, State, VoterTime, fence};
 use crate::keeper_protocol::{Op, OperationOutcome, PAIRS, ToKeeper};
 
 /// How long a keeper that is shutting down stays up so that the node can give up its vote.
 const DEMOTION_WITHIN: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two syncs of the commit mark, unless the mode changes.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct PeerWatch {
     /// The settings that were sent over the current connection to the keeper.
     pub(super) relayed: LogIndex,
+    /// The last applied entry when the commit mark was synced, and the time of that sync.
+    synced: LogIndex,
+    synced_at: Option<VoterTime>,
     /// When a shutdown began to wait for the demotion.
     pub(super) demotion_awaited: Option<VoterTime>,
     /// When this loop first missed the peer's keeper, and a leader. The times of their last messages would make a node
@@ -68,7 +73,16 @@ impl<P: Platform> EventLoop<P> {
         {
             self.peer_watch.relayed = mode.changed;
             self.send_to_keeper(ToKeeper::TwoNode { on: mode.on, index: mode.changed });
-            // After a crash, there may be no peer to confirm that the change was committed.
+        }
+    }
+
+    /// Makes the applied state of a pair durable. After a crash, there may be no peer to confirm the last entries.
+    pub(super) fn sync_pair_state(&mut self, now: VoterTime) {
+        let (mode, applied) = self.consensus.read(|state| (state.two_node, state.applied));
+        let watch = &mut self.peer_watch;
+        let is_due = applied > watch.synced && watch.synced_at.is_none_or(|at| now.since(at) >= SYNC_INTERVAL);
+        if mode.changed > watch.synced || (mode.on && is_due) {
+            (watch.synced, watch.synced_at) = (applied, Some(now));
             self.consensus.sync_commit_mark();
         }
     }
@@ -159,7 +173,7 @@ impl<P: Platform> EventLoop<P> {
         });
     }
 
-    /// The peer, if this node needs its vote, and is healthy and current by the applied state.
+    /// The peer, if this node needs its vote, and is healthy and current. The attempt makes the binding check.
     fn fenceable_peer(&self, now: VoterTime) -> Option<NodeId> {
         let is_exiting = self.leaving || self.takeover.has_stopped_raft();
         if is_exiting || !self.consensus.read(|state| state.fences_automatically(self.me)) {
@@ -168,9 +182,14 @@ impl<P: Platform> EventLoop<P> {
         let keeper = self.present_keeper().filter(|_| now.since(self.last_keeper_message) <= KEEPER_SILENCE_MAX)?;
         self.consensus.fit().ok()?;
         let voters = self.consensus.status().voters;
-        self.consensus.read(|state| {
+        let peer_in = |state: &State| {
             state.check_current(self.me, keeper.lease.session, std::slice::from_ref(&voters)).ok()?;
             state.voting_peer_of(self.me, &voters)
+        };
+        self.consensus.read(peer_in).or_else(|| {
+            // The peer may have failed before confirming the entries that restored this node's vote.
+            let may_be_current = voters.len() == 2 && keeper.lease.session.is_some();
+            peer_in(&may_be_current.then(|| self.consensus.apply_whole_log())?.ok()?.state)
         })
     }
 }

@@ -224,8 +224,10 @@ fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
     until_both_vote(&bench);
     assert!(bench.token() == token && !file("n1.wanted").exists());
 
-    // The standby does not wait for its turn if the owner is already off.
+    // The standby does not wait for its turn if the owner is already off. Its agent restarts without a peer to
+    // confirm the log entries that restored its vote.
     let at = bench.lab.power_off("n1").unwrap();
+    bench.kill_role("n2", "agent");
     set_power("n1", "off");
     serve("n1", "off", &|| ());
     bench.answered_by(&watch, at, "n2");
