@@ -126,8 +126,31 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         if text.trim_ascii_start().first() != Some(&b'{') {
             return Err(bad("expected a JSON object".to_owned()));
         }
-        serde_json::from_slice(text).map(Body).map_err(|e| bad(e.to_string()))
+        let parsed = serde_json::from_slice(text).or_else(|_| serde_json::from_slice(&without_zero_fractions(text)));
+        parsed.map(Body).map_err(|e| bad(e.to_string()))
     }
+}
+
+/// Rewrites `7.0`, an integer in JSON Schema but not for serde, as `7` and spaces. Going through `serde_json::Value`
+/// would round large numbers, hide duplicate keys and lose the positions of errors.
+fn without_zero_fractions(json: &[u8]) -> Vec<u8> {
+    let mut json = json.to_vec();
+    let (mut at, mut in_string) = (0, false);
+    while let Some(&byte) = json.get(at) {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => at += 1,
+            b'0'..=b'9' if !in_string && json[at + 1..].starts_with(b".0") => {
+                let end = at + 2 + json[at + 2..].iter().take_while(|&&digit| digit == b'0').count();
+                if !json.get(end).is_some_and(u8::is_ascii_alphanumeric) {
+                    json[at + 1..end].fill(b' ');
+                }
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    json
 }
 
 /// Parses a node name from the path or query.
@@ -152,6 +175,18 @@ mod tests {
         }
         for bytes in ["if_value=%ff", "if_value=%C3", "from=a%80b"] {
             assert!(!is_utf8(bytes), "{bytes}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_integer_may_have_a_zero_fraction() {
+        let parse = |json: String| {
+            Body::<std::collections::BTreeMap<String, u64>>::from_request(Request::new(json.into()), &())
+        };
+        let Body(parsed) = parse(r#"{"\"1.0\\": 7.00, "2.0": 9007199254740993.0}"#.to_owned()).await.unwrap();
+        assert_eq!(parsed, [(r#""1.0\"#.to_owned(), 7), ("2.0".to_owned(), 9_007_199_254_740_993)].into());
+        for number in ["7.5", "7.05", "7.0e-1", "7.", "7.0.0", ".0", "-7.0", "\"7.0\""] {
+            assert!(parse(format!("{{\"n\": {number}}}")).await.is_err(), "{number}");
         }
     }
 
