@@ -170,6 +170,10 @@ impl Part {
         matches!(self.kind, "program" | "script" | "ocf" | "systemd")
     }
 
+    pub fn has(&self, key: &str) -> bool {
+        self.keys.iter().any(|(known, _)| *known == key)
+    }
+
     pub fn text(&self, key: &str) -> Option<&str> {
         self.keys.iter().find(|(known, _)| *known == key)?.1.as_str()
     }

@@ -234,12 +234,15 @@ fn filesystem(primitive: &Primitive<'_>) -> Option<Part> {
         }
         _ => Part::new("filesystem", name).with("device", mount::device(text("device"))),
     };
+    // The agent skips the journaling filesystems that it knows, and fsck.btrfs does nothing.
+    let checks_by_default = matches!(fstype, "ext2" | "f2fs");
     let fsck = |value| match value {
         "force" => Some(true),
-        "auto" | "no" => Some(false),
+        "auto" => Some(checks_by_default),
+        "no" => Some(false),
         _ => None,
     };
-    let checks = parameters.read("run_fsck", fsck) == Some(true) && part.kind == "filesystem";
+    let checks = parameters.read("run_fsck", fsck).unwrap_or(checks_by_default) && part.kind == "filesystem";
     // `safe` and `move` only change how the agent finds the processes. It treats an invalid value as false.
     let kills = |value| matches!(value, "" | "safe" | "move").then_some(true).or(truth(value));
     let is_forced = parameters.read("force_unmount", kills).unwrap_or(!parameters.names().contains(&"force_unmount"));

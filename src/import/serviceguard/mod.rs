@@ -59,8 +59,8 @@ const IMPLICIT: &[&str] = &[
 ];
 
 /// Parameters whose omission could cause an outage or lose data.
-const NEEDED: [&str; 5] =
-    ["dependency_condition", "fs_mount_opt", "generic_resource_name", "halt_script", "ip_subnet_node"];
+const NEEDED: [&str; 6] =
+    ["dependency_condition", "fs_mount_opt", "generic_resource_name", "halt_script", "ip_subnet_node", "pv"];
 const EXTERNAL_SCRIPT: &str = "pkgctl provides no SG_* variables or functions, and also calls the script with \
      `status`: make it exit with 0 for up and 3 for down";
 const MONITOR: &str = "a program sees only its own processes, so a monitor of others would fail the package: if this \
@@ -184,16 +184,14 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Conv
             _ => omit(file, line, &mut spec, imported),
         }
     }
+    filesystems.parts.iter_mut().for_each(|(_, part)| complete_mount(part));
     for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
-        if let Some(line) = lines.iter().rev().find(|line| line.name == name) {
-            let all_scripts = first_scripts.parts.iter_mut().chain(&mut scripts.parts).map(|(_, script)| script);
-            apply_package_timeout(file, line, key, &mut all_scripts.collect::<Vec<_>>(), imported);
-        }
-    }
-    for (_, part) in &mut filesystems.parts {
-        mount_from_server(part);
-        // Serviceguard kills the users of a busy mount.
-        part.keys.push(("force_unmount", true.into()));
+        let number = lines.first().map_or(1, |line| line.number);
+        let default = Line { number, name: name.to_owned(), value: "no_timeout".to_owned() };
+        let line = lines.iter().rev().find(|line| line.name == name).unwrap_or(&default);
+        let checked = filesystems.parts.iter_mut().filter(|(_, part)| key == "start_timeout" && part.has("fsck"));
+        let slow = first_scripts.parts.iter_mut().chain(&mut scripts.parts).chain(checked).map(|(_, part)| part);
+        apply_package_timeout(file, line, key, &mut slow.collect::<Vec<_>>(), imported);
     }
     services.parts.retain(|(line, part)| has_command(file, line, part, imported));
     services.parts.iter_mut().for_each(|(_, part)| complete_restart_limit(part));
@@ -235,6 +233,17 @@ fn is_monitor(command: &str) -> bool {
         _ => word.ends_with("mon") || word.ends_with("monitor"),
     };
     lists_processes(command) || words.any(suggests_monitor)
+}
+
+/// Serviceguard checks a filesystem before mounting it, and kills the users of a busy mount.
+fn complete_mount(mount: &mut Part) {
+    mount_from_server(mount);
+    // For XFS and Btrfs, fsck does nothing.
+    let has_checker = matches!(mount.text("type"), Some("ext2" | "ext3" | "ext4" | "reiserfs"));
+    if has_checker && !mount.has("fsck") {
+        mount.keys.push(("fsck", true.into()));
+    }
+    mount.keys.push(("force_unmount", true.into()));
 }
 
 /// By default Serviceguard does not restart a service, and its count of restarts does not expire.
@@ -289,7 +298,7 @@ const CONTROL_SCRIPT: &str = "a control script calls Serviceguard commands (cmru
 /// Whether the service has a command. If not, the command is in the control script, and a note lists the known
 /// settings.
 fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Conversion) -> bool {
-    let has = part.keys.iter().any(|(key, _)| *key == "command");
+    let has = part.has("command");
     if !has {
         let times: String = part.keys.iter().map(|(key, value)| format!(", with {key} = {value}")).collect();
         let why = format!(
@@ -300,24 +309,24 @@ fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Conversion) 
     has
 }
 
-/// Applies one of Serviceguard's package-wide timeouts to the package's scripts.
+/// Applies one of Serviceguard's package-wide timeouts to the resources that can be slow: scripts, and mounts with fsck.
 fn apply_package_timeout(
     file: &str,
     line: &Line,
     key: &'static str,
-    scripts: &mut [&mut Part],
+    slow: &mut [&mut Part],
     imported: &mut Conversion,
 ) {
     let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
     match seconds(&line.value) {
-        Some(_) if scripts.is_empty() => {
+        Some(_) if slow.is_empty() => {
             let why = format!("pkgctl has a timeout per resource: set `{key}` on slow resources");
             imported.note(at, ImportOutcome::LeftOut, &what, why);
         }
-        Some(time) => scripts.iter_mut().for_each(|script| script.keys.push((key, time.as_str().into()))),
-        None if scripts.is_empty() => {}
+        Some(time) => slow.iter_mut().for_each(|part| part.keys.push((key, time.as_str().into()))),
+        None if slow.is_empty() => {}
         None => {
-            let why = format!("pkgctl kills a script after 60 s: set a longer `{key}` if it needs more time");
+            let why = format!("pkgctl allows a script or fsck 60 s: set a longer `{key}` if it needs more time");
             imported.note(at, ImportOutcome::Differs, &what, why);
         }
     }
@@ -342,7 +351,7 @@ impl<'l> Records<'l> {
 
     /// Sets a key on the last resource, or saves it for the next one if the key is already set.
     fn set(&mut self, line: &'l Line, key: &'static str, value: impl Into<toml::Value>) {
-        match self.parts.last_mut().filter(|(_, part)| part.keys.iter().all(|(known, _)| *known != key)) {
+        match self.parts.last_mut().filter(|(_, part)| !part.has(key)) {
             Some((_, part)) => part.keys.push((key, value.into())),
             None => self.early.push((line, key, value.into())),
         }
@@ -392,6 +401,7 @@ fn why(name: &str) -> &'static str {
             "set these variables with environment = { … } in a program resource, or in the script"
         }
         "generic_resource_name" => "the package no longer fails over when this resource is down: test it in a `check`",
+        "pv" => "the device is no longer reserved: add a `lun` for it, so that it rejects a former owner's writes",
         "fs_mount_opt" => "only -o and -r are understood: write the mount options in `options`",
         "service_halt_timeout" => "only a positive number of seconds is imported: set `stop_timeout`",
         "auto_run"

@@ -191,6 +191,7 @@ device = "/dev/vgorders/data"
 mount = "/srv/orders"
 type = "ext4"
 options = ["noatime"]
+fsck = true
 force_unmount = true
 
 [[resource]]

@@ -126,6 +126,37 @@ fn mounts_and_services_keep_the_defaults_of_serviceguard() {
 }
 
 #[test]
+fn a_filesystem_is_checked_with_or_without_fsck_options() {
+    for (lines, expected) in [
+        ("fs_type ext2", 1),
+        ("fs_fsck_opt \"\"\nfs_type \"ext4\"", 1),
+        ("fs_fsck_opt \"-y\"\nfs_type ext3", 1),
+        ("fs_type xfs", 0),
+        ("fs_type nfs\nfs_server nas", 0),
+    ] {
+        let imported = one(&format!("fs_name /dev/vg/lv\nfs_directory /srv/x\n{lines}"));
+        assert_eq!(package(&imported, "shop").matches("fsck = true").count(), expected, "{lines}");
+    }
+}
+
+#[test]
+fn the_package_timeout_covers_fsck_and_its_unlimited_default_is_reported() {
+    let mount = "fs_name /dev/vg/lv\nfs_directory /srv/x\nfs_type ext4";
+    assert!(package(&one(&format!("run_script_timeout 900\n{mount}")), "shop").contains("start_timeout = \"900s\""));
+    assert_note(&one(mount), ImportOutcome::Differs, "run_script_timeout no_timeout", "fsck");
+    let imported = one("external_script /etc/shop/cache.sh");
+    assert_note(&imported, ImportOutcome::Differs, "run_script_timeout no_timeout", "start_timeout");
+    assert_note(&imported, ImportOutcome::Differs, "halt_script_timeout no_timeout", "stop_timeout");
+}
+
+#[test]
+fn a_reserved_device_must_be_resolved() {
+    let imported = one("pv /dev/sdx\nservice_name a\nservice_cmd /a");
+    assert_note(&imported, ImportOutcome::ToFillIn, "pv /dev/sdx", "add a `lun`");
+    assert!(parse("shop", package(&imported, "shop")).is_err());
+}
+
+#[test]
 fn a_service_that_may_watch_other_processes_must_be_resolved() {
     for lines in [
         "service_cmd /opt/loop\nexternal_script /opt/start",

@@ -108,6 +108,23 @@ fn the_users_of_a_mount_are_killed_unless_that_is_disabled() {
 }
 
 #[test]
+fn a_filesystem_is_checked_when_the_agent_would_check_it() {
+    for (fstype, run_fsck, expected) in [
+        ("ext2", None, true),
+        ("ext2", Some("auto"), true),
+        ("ext2", Some("no"), false),
+        ("ext4", None, false),
+        ("ext4", Some("auto"), false),
+        ("ext4", Some("force"), true),
+    ] {
+        let mut parameters = vec![("device", "/dev/sdx"), ("directory", "/srv/data"), ("fstype", fstype)];
+        parameters.extend(run_fsck.map(|value| ("run_fsck", value)));
+        let imported = cib(&agent("data", "heartbeat:Filesystem", &parameters), "");
+        assert_eq!(package(&imported, "data").contains("fsck = true"), expected, "{fstype} {run_fsck:?}");
+    }
+}
+
+#[test]
 fn a_follower_is_a_companion_whose_preferences_count_for_its_base() {
     let constraints = with("app", "vip") + "<rsc_location id='l' rsc='app' node='west' score='50'/>";
     let imported = cib(&(address("vip", 1) + &dummy("app", &[])), &constraints);
