@@ -75,6 +75,45 @@ fn an_address_brings_its_label_and_routes_to_the_interface_on_its_subnet() {
 }
 
 #[lab]
+fn a_default_route_follows_maintenance_an_update_a_drain_and_a_keeper_crash() {
+    let Some(bench) = Bench::founded(&NODES) else { return };
+    NODES[1..].iter().for_each(|node| bench.join(node));
+    let [old, new] = [99, 98].map(|host| floating_address(host).to_string());
+    let default_routes = |node: &str| output(&bench, node, "ip route show default").unwrap();
+    let is_only_on = |owner: &str, gateway: &str| {
+        NODES.iter().all(|node| {
+            let routes = default_routes(node);
+            let gateways: Vec<&str> = routes.lines().filter_map(|route| route.split(' ').nth(2)).collect();
+            if *node == owner { gateways == [gateway] } else { gateways.is_empty() }
+        })
+    };
+    bench.run_definition(&definition("0.0.0.0/0"));
+    assert!(is_only_on("n1", &old));
+
+    bench.ctl("n3", &["maintenance", "on", "testpkg1"]);
+    let file = bench.lab.scratch().join("testpkg1.toml");
+    std::fs::write(&file, definition("0.0.0.0/0").replace(&old, &new)).unwrap();
+    bench.ctl("n3", &["apply", file.to_str().unwrap(), "--restart"]);
+    bench.kill_role("n1", "agent");
+    bench.agent_up("n1");
+    bench.wait_for_all_nodes();
+    assert!(is_only_on("n1", &old), "maintenance defers the update");
+    bench.ctl("n3", &["maintenance", "off", "testpkg1"]);
+    bench.until("the update is applied", || is_only_on("n1", &new) && bench.package()["view"]["state"] == "running");
+
+    bench.ctl("n3", &["node", "drain", "n1"]);
+    assert!(is_only_on("n2", &new));
+    bench.ctl("n3", &["node", "undrain", "n1"]);
+
+    let token = bench.token();
+    bench.kill_role("n2", "keeper");
+    bench.wait_for_new_ownership(token);
+    bench.until("only the new owner has the route", || is_only_on(&bench.owner(), &new));
+    bench.ctl("n3", &["halt", "testpkg1"]);
+    assert_eq!(NODES.map(default_routes), ["", "", ""]);
+}
+
+#[lab]
 fn each_node_uses_its_own_interface_on_the_subnet_and_the_package_avoids_a_dead_one() {
     let Some(bench) = Bench::with_long_leases(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));

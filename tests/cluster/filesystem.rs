@@ -40,6 +40,19 @@ impl Mounted {
     fn run(&self, node: &str, script: &str) -> Output {
         self.bench.lab.run_in(node, &["/bin/sh", "-c", script], PATIENCE).unwrap()
     }
+
+    /// Leaves a process in the mount, and returns its pid.
+    fn occupy(&self, node: &str) -> String {
+        let script = format!("cd {} && (setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!)", self.point);
+        let pid = self.run(node, &script).stdout.trim().to_owned();
+        assert!(self.is_alive(node, &pid), "no process in the mount on {node}");
+        pid
+    }
+
+    /// A zombie has no working directory.
+    fn is_alive(&self, node: &str, pid: &str) -> bool {
+        self.run(node, &format!("readlink /proc/{pid}/cwd")).success()
+    }
 }
 
 #[lab]
@@ -89,8 +102,7 @@ fn an_unmounted_filesystem_is_remounted_and_a_covering_mount_is_reported() {
 fn status_reports_a_busy_mount_that_blocks_a_restarted_keeper() {
     let Some(mounted) = Mounted::make() else { return };
     let (bench, point) = (&mounted.bench, &mounted.point);
-    let squatting = format!("cd {point} && (setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!)");
-    let squatter = mounted.run("n1", &squatting).stdout.trim().to_owned();
+    let squatter = mounted.occupy("n1");
     bench.kill_role("n1", "keeper");
     let warned = || {
         let (_, said) = bench.try_ctl("n1", &["status"]);
@@ -102,6 +114,44 @@ fn status_reports_a_busy_mount_that_blocks_a_restarted_keeper() {
     assert_eq!(mounted.run("n1", &format!("kill {squatter}")).code, Some(0));
     bench.until("a keeper", || warned().is_none());
     bench.wait_for_all_nodes();
+}
+
+#[lab]
+fn force_unmount_waits_for_maintenance_and_applies_to_an_update_a_drain_and_a_keeper_crash() {
+    let Some(mounted) = Mounted::make() else { return };
+    let bench = &mounted.bench;
+    let file = bench.lab.scratch().join("testpkg1.toml");
+    let original = std::fs::read_to_string(&file).unwrap();
+    let update = |keys: &str| {
+        std::fs::write(&file, original.replace("unfenced = true", &format!("unfenced = true\n{keys}"))).unwrap();
+        bench.ctl("n3", &["apply", file.to_str().unwrap(), "--restart"]);
+    };
+    update("force_unmount = true");
+
+    let user = mounted.occupy("n1");
+    bench.ctl("n3", &["maintenance", "on", "testpkg1"]);
+    update("force_unmount = true\noptions = [\"noatime\"]");
+    bench.kill_role("n1", "agent");
+    bench.agent_up("n1");
+    bench.wait_for_all_nodes();
+    assert!(mounted.is_alive("n1", &user), "maintenance must not stop the mount's users");
+    bench.ctl("n3", &["maintenance", "off", "testpkg1"]);
+    let is_remounted = format!("grep ' {} .*noatime' /proc/self/mountinfo", mounted.point);
+    bench.until("the update is applied", || mounted.run("n1", &is_remounted).success());
+    assert!(!mounted.is_alive("n1", &user));
+    bench.until("the package runs", || bench.package()["view"]["state"] == "running");
+
+    let user = mounted.occupy("n1");
+    bench.ctl("n3", &["node", "drain", "n1"]);
+    assert_eq!(bench.owner(), "n2");
+    assert!(!mounted.is_alive("n1", &user));
+    bench.ctl("n3", &["node", "undrain", "n1"]);
+
+    let user = mounted.occupy("n2");
+    let token = bench.token();
+    bench.kill_role("n2", "keeper");
+    bench.wait_for_new_ownership(token);
+    assert!(!mounted.is_alive("n2", &user));
 }
 
 #[lab]
