@@ -205,7 +205,7 @@ impl Lab {
         inits.get(node).copied().ok_or_else(|| LabError::NotRunning { node: node.to_owned() })
     }
 
-    /// The node's processes, without its init and without zombies.
+    /// The node's processes, oldest first, without its init and without zombies.
     pub fn processes(&self, node: &str) -> Result<Vec<process::NodeProcess>, LabError> {
         Ok(process::of_node(self.init_pid(node)?))
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Result;
+use std::iter::successors;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
@@ -68,7 +69,7 @@ impl NodeProcess {
 
 /// All processes of the node whose init is `init`, its own nested namespaces included; init itself is not listed.
 ///
-/// A snapshot: processes may come and go while it is taken.
+/// A snapshot, oldest first: processes may come and go while it is taken.
 pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
     let namespace = |pid: i32| fs::metadata(format!("/proc/{pid}/ns/pid")).map(|m| m.ino()).ok();
     let Some(home) = namespace(init) else { return Vec::new() };
@@ -86,7 +87,16 @@ pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
             break;
         }
     }
-    all.into_values().filter(|p| p.pid != init && p.state != 'Z' && members.contains(&p.pid)).collect()
+    oldest_first(all.into_values().filter(|p| p.pid != init && p.state != 'Z' && members.contains(&p.pid)).collect())
+}
+
+/// A new child has its parent's command line, so a search must find the parent first. PIDs wrap around and give no order.
+fn oldest_first(mut processes: Vec<NodeProcess>) -> Vec<NodeProcess> {
+    let parents: BTreeMap<i32, i32> = processes.iter().map(|process| (process.pid, process.parent)).collect();
+    // A PID that is reused during the snapshot can make the ancestry circular.
+    let depth = |pid| successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len() + 1).count();
+    processes.sort_by_cached_key(|process| (process.started, depth(process.pid)));
+    processes
 }
 
 /// Kills and reaps all descendants of this process, which must be a subreaper.
@@ -141,6 +151,16 @@ mod tests {
         let later = NodeProcess { started: me.started + 1, ..me.clone() };
         assert!(!later.send(Signal::SIGKILL).unwrap(), "a signal to a process that has ended must reach nobody");
         assert!(me.again().is_some() && later.again().is_none());
+    }
+
+    #[test]
+    fn a_parent_precedes_its_children_after_pids_have_wrapped() {
+        // The last two started within one clock tick.
+        let by_pid = [(300, 32_000, 900), (811, 32_767, 7), (32_000, 1, 5), (32_767, 32_000, 7)];
+        let by_pid =
+            by_pid.map(|(pid, parent, started)| NodeProcess { pid, parent, started, ..process(&["postgres"]) });
+        let order: Vec<i32> = oldest_first(by_pid.into()).iter().map(|process| process.pid).collect();
+        assert_eq!(order, [32_000, 32_767, 811, 300]);
     }
 
     #[test]

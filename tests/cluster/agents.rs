@@ -167,10 +167,7 @@ impl Service {
 
     /// The root of the service's process tree.
     fn process(&self, bench: &Bench) -> Option<NodeProcess> {
-        let mut own = bench.lab.processes("n1").unwrap();
-        own.retain(|process| process.argv.join(" ").contains(self.process));
-        let is_child = |process: &NodeProcess| own.iter().any(|other| other.pid == process.parent);
-        own.iter().find(|process| !is_child(process)).cloned()
+        bench.lab.processes("n1").unwrap().into_iter().find(|process| process.argv.join(" ").contains(self.process))
     }
 }
 

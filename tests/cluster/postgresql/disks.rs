@@ -70,7 +70,7 @@ fn only_a_hung_disk_causes_a_failover_and_only_to_a_copy_in_sync() {
     let (bench, lab) = (&pair.bench, &pair.bench.lab);
     let primary = || (bench.token(), pair.postmaster("n1").map(|process| process.pid));
     let first = primary();
-    let stays = || pair.holds_for(OBSERVATION, "the primary keeps running", || primary() == first);
+    let stays = || pair.holds_for(OBSERVATION, "the primary keeps running", &first, primary);
     expect(pair.update_live(&NODES[..2], &format!("min_copies = 2\n{TIMEOUTS}")), 0, "is updated");
     block_commits(&pair, stays);
     expect(pair.update_live(&NODES[..2], TIMEOUTS), 0, "is updated");

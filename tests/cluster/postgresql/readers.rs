@@ -61,8 +61,8 @@ fn a_delayed_follower_survives_a_move(pair: &Pair) {
     until_readers(pair, &["n2"]);
     pair.move_to("n2");
     until_readers(pair, &["n1"]);
-    let is_intact = || pair.sql("n3", "TABLE precious").as_deref() == Ok("1");
-    pair.holds_for(Duration::from_secs(5), "the delayed copy has the table", is_intact);
+    let table = || pair.sql("n3", "TABLE precious");
+    pair.holds_for(Duration::from_secs(5), "the delayed copy has the table", &Ok("1".to_owned()), table);
     let delayed = copy(&pair.bench, "n3");
     assert!(delayed["stuck"].is_null() && delayed["problem"].is_null(), "{delayed}");
     pair.configure("n3", "recovery_min_apply_delay = 0");
@@ -100,7 +100,7 @@ fn followers_serve_reads_within_the_lag_and_are_neither_awaited_nor_promoted() {
     expect(pair.ctl("node drain n1"), 0, "n1 is drained");
     lab.power_off("n2").unwrap();
     pair.until_reported("n2", "problem", "the node is down");
-    pair.holds_for(Duration::from_secs(2), "n3 is not promoted", || bench.owner() != "n3");
+    pair.holds_for(Duration::from_secs(2), "n3 is not promoted", &false, || bench.owner() == "n3");
     expect(pair.ctl("node undrain n1"), 0, "");
     lab.power_on("n2").unwrap();
     bench.wait_for_all_nodes();

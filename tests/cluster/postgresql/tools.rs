@@ -1,5 +1,6 @@
 //! Administrative actions on the nodes of a [`Pair`].
 
+use std::fmt::Debug;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
@@ -150,12 +151,18 @@ impl Pair {
         self.bench.until(&what, || copy(&self.bench, node)[field].to_string().contains(text));
     }
 
-    /// Asserts a condition throughout a period in which a timeout would expire.
+    /// Asserts that an observation keeps its value throughout a period in which a timeout would expire.
     #[track_caller]
-    pub(super) fn holds_for(&self, period: Duration, what: &str, condition: impl Fn() -> bool) {
+    pub(super) fn holds_for<T: Debug + PartialEq>(
+        &self,
+        period: Duration,
+        what: &str,
+        value: &T,
+        observe: impl Fn() -> T,
+    ) {
         let since = Moment::now();
         self.bench.until(what, || {
-            assert!(condition(), "no longer true: {what}");
+            assert_eq!(&observe(), value, "no longer true: {what}");
             Moment::now().since(since) > period
         });
     }
