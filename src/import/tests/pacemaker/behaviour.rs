@@ -218,6 +218,14 @@ fn harmless_invalid_and_unknown_settings_are_distinguished() {
     assert_eq!(imported.notes, []);
     let harmless: Vec<&str> = imported.without_effect.iter().map(|setting| setting.what.as_str()).collect();
     assert_eq!(harmless, ["startup-fencing=yes", "vip broadcast=192.0.2.255"]);
+    let health = |strategy| properties(&[("node-health-strategy", strategy), ("node-health-red", "-INFINITY")]);
+    assert_eq!(configured(&vip, &health("none")).notes, []);
+    assert_note(
+        &configured(&vip, &health("progressive")),
+        ImportOutcome::LeftOut,
+        "node-health-strategy",
+        "no equivalent",
+    );
     let imported = cib(&monitored("timeout='soon'", &[("colour", "red")]), "");
     assert_note(&imported, ImportOutcome::LeftOut, "timeout=soon", "the value is invalid");
     assert_note(&imported, ImportOutcome::LeftOut, "colour=red", "no equivalent");
