@@ -206,6 +206,16 @@ fn apply_reports_all_problems_and_changes_nothing() {
 }
 
 #[lab]
+fn apply_reports_a_missing_program_once() {
+    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let dir = directory(&bench, &[("db.toml", sleeper("db", "").replace("/bin/sleep", "/bin/slep"))]);
+    for arguments in [&["apply", &dir, "--dry-run"][..], &["apply", &dir]] {
+        let output = bench.ctl("n1", arguments);
+        assert_eq!(output.matches("/bin/slep does not exist").count(), 1, "{output}");
+    }
+}
+
+#[lab]
 fn apply_orders_changes_and_restarts_or_deletes_only_on_request() {
     let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
     let app = ("1.toml", sleeper("app", "after = [\"db\"]"));

@@ -68,10 +68,11 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
         Err(_) => return Err(refusal(&problems)),
     };
     let (mut batch, mut unchanged) = (Batch { force: verb.force, ..Batch::default() }, Vec::new());
+    let mut warnings = Vec::new();
     for (name, file) in &mut valid {
         let is_stored = |file: &PackageFile| stored.get(name).is_some_and(|old| old.definition == file.definition);
         if !is_stored(file) {
-            let found = check_on_nodes(client, out, file, &stored, verb.force).await?;
+            let found = check_on_nodes(client, file, &stored, verb.force, &mut warnings).await?;
             // The nodes can recommend timeouts, which a previous run has stored too.
             if !is_stored(file) {
                 problems.extend(found);
@@ -93,6 +94,10 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
     for (name, why) in &planned.problems {
         let source = valid.get(name).map_or_else(|| "--prune".to_owned(), |file| file.path.display().to_string());
         problems.extend(why.lines().map(|line| format!("{source}: {line}")));
+    }
+    // Otherwise each step reports them.
+    if verb.dry_run || !problems.is_empty() {
+        warnings.iter().for_each(|line| out.progress(&format!("warning: {line}")));
     }
     if !problems.is_empty() {
         return Err(refusal(&problems));
@@ -136,10 +141,10 @@ fn restarts(old: &PackageDetail, file: &PackageFile) -> Vec<String> {
 /// Runs the package's checks on its nodes, adopts their recommended timeouts as `init` does, and returns the fatal findings.
 async fn check_on_nodes(
     client: &Client,
-    out: &Out,
     file: &mut PackageFile,
     stored: &Stored,
     force: bool,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<String>, Failed> {
     let name = file.definition.name.clone();
     let request = CheckRequest { definition: Some(file.definition.clone()) };
@@ -162,7 +167,7 @@ async fn check_on_nodes(
     let mut fatal = Vec::new();
     for (finding, (on, is_fatal)) in found {
         let line = format!("{}: on {}: {}; {}", file.path.display(), on.join(", "), finding.what, finding.remedy);
-        if is_fatal { fatal.push(line) } else { out.progress(&format!("warning: {line}")) }
+        if is_fatal { fatal.push(line) } else { warnings.push(line) }
     }
     Ok(fatal)
 }
