@@ -81,7 +81,7 @@ mod tests {
             let addresses = [("192.168.1.1/32", "lan0"), (public, "wan0")];
             let mut parts = addresses.map(|(address, device)| Part::ip("ip", address, Some(device.to_owned())));
             assert_eq!(route.add_to(&mut parts), expected[1]);
-            assert_eq!(parts.map(|part| part.keys.iter().any(|(key, _)| *key == "routes")), expected);
+            assert_eq!(parts.map(|part| part.has("routes")), expected);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Imports modular and legacy Serviceguard package files, as written by `cmgetconf -p`.
 
 mod placement;
+mod timeouts;
 
 use std::collections::BTreeSet;
 
@@ -185,18 +186,11 @@ fn read(file: &str, lines: &[Line], options: &ImportOptions, imported: &mut Conv
         }
     }
     filesystems.parts.iter_mut().for_each(|(_, part)| complete_mount(part));
-    for (name, key) in [("run_script_timeout", "start_timeout"), ("halt_script_timeout", "stop_timeout")] {
-        let number = lines.first().map_or(1, |line| line.number);
-        let default = Line { number, name: name.to_owned(), value: "no_timeout".to_owned() };
-        let line = lines.iter().rev().find(|line| line.name == name).unwrap_or(&default);
-        let checked = filesystems.parts.iter_mut().filter(|(_, part)| key == "start_timeout" && part.has("fsck"));
-        let slow = first_scripts.parts.iter_mut().chain(&mut scripts.parts).chain(checked).map(|(_, part)| part);
-        apply_package_timeout(file, line, key, &mut slow.collect::<Vec<_>>(), imported);
-    }
     services.parts.retain(|(line, part)| has_command(file, line, part, imported));
     services.parts.iter_mut().for_each(|(_, part)| complete_restart_limit(part));
     let all = [first_scripts, groups, filesystems, addresses, scripts, services];
     spec.resources = all.into_iter().flat_map(|records| records.finished(file, imported)).collect();
+    timeouts::apply(file, lines, &mut spec, imported);
     imported.packages.push(Draft::new(first("package_name").unwrap_or_default(), spec));
 }
 
@@ -307,29 +301,6 @@ fn has_command(file: &str, line: &Line, part: &Part, imported: &mut Conversion) 
         imported.note((file, line.number), ImportOutcome::ToFillIn, &format!("service_name {}", line.value), why);
     }
     has
-}
-
-/// Applies one of Serviceguard's package-wide timeouts to the resources that can be slow: scripts, and mounts with fsck.
-fn apply_package_timeout(
-    file: &str,
-    line: &Line,
-    key: &'static str,
-    slow: &mut [&mut Part],
-    imported: &mut Conversion,
-) {
-    let (at, what) = ((file, line.number), format!("{} {}", line.name, line.value));
-    match seconds(&line.value) {
-        Some(_) if slow.is_empty() => {
-            let why = format!("pkgctl has a timeout per resource: set `{key}` on slow resources");
-            imported.note(at, ImportOutcome::LeftOut, &what, why);
-        }
-        Some(time) => slow.iter_mut().for_each(|part| part.keys.push((key, time.as_str().into()))),
-        None if slow.is_empty() => {}
-        None => {
-            let why = format!("pkgctl allows a script or fsck 60 s: set a longer `{key}` if it needs more time");
-            imported.note(at, ImportOutcome::Differs, &what, why);
-        }
-    }
 }
 
 /// Collects resources of one kind, each of which is defined by several lines.

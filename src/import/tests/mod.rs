@@ -178,7 +178,7 @@ fn serviceguard_package_keeps_its_order_and_timeouts() {
 description = "Order entry"
 nodes = ["hpa", "hpb"]
 with = ["directory"]
-unresolved = ["service_cmd /opt/orders/bin/server -f", "external_script /etc/cmcluster/orders/prepare.sh"]
+unresolved = ["service_cmd /opt/orders/bin/server -f", "external_script /etc/cmcluster/orders/prepare.sh", "run_script_timeout no_timeout", "halt_script_timeout no_timeout"]
 
 [[resource]]
 kind = "volume_group"
@@ -193,6 +193,7 @@ type = "ext4"
 options = ["noatime"]
 fsck = true
 force_unmount = true
+start_timeout = "86400s"
 
 [[resource]]
 kind = "ip"

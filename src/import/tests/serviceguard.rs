@@ -27,8 +27,8 @@ fn timeout_applies_regardless_of_its_position() {
     assert_note(&one(times), ImportOutcome::LeftOut, "run_script_timeout 240", "start_timeout");
     assert_note(
         &one(&format!("halt_script_timeout no_timeout\n{script}")),
-        ImportOutcome::Differs,
-        "no_timeout",
+        ImportOutcome::ToFillIn,
+        "halt_script_timeout no_timeout",
         "stop_timeout",
     );
     assert_note(&one("fs_type ext4"), ImportOutcome::LeftOut, "fs_type ext4", "no resource in this file");
@@ -140,13 +140,27 @@ fn a_filesystem_is_checked_with_or_without_fsck_options() {
 }
 
 #[test]
-fn the_package_timeout_covers_fsck_and_its_unlimited_default_is_reported() {
-    let mount = "fs_name /dev/vg/lv\nfs_directory /srv/x\nfs_type ext4";
-    assert!(package(&one(&format!("run_script_timeout 900\n{mount}")), "shop").contains("start_timeout = \"900s\""));
-    assert_note(&one(mount), ImportOutcome::Differs, "run_script_timeout no_timeout", "fsck");
+fn the_package_timeout_covers_fsck() {
+    let mount = "vg data\nfs_name /dev/data/lv\nfs_directory /srv/x\nfs_type ext4";
+    for (line, limit) in [("run_script_timeout 900", 900), ("run_script_timeout NO_TIMEOUT", 86_400), ("", 86_400)] {
+        let imported = one(&format!("{line}\n{mount}"));
+        let text = package(&imported, "shop").replace("group = ", "unfenced = true\ngroup = ");
+        let resources = parse("shop", &text).unwrap().resources;
+        assert_eq!(resources[1].start_timeout.duration().as_secs(), limit, "{line}");
+        assert!(resources[0].start_timeout < resources[1].start_timeout, "missing disks must fail the start soon");
+        assert!(imported.notes.iter().all(|note| !note.what.contains("timeout")), "{:?}", imported.notes);
+    }
+}
+
+#[test]
+fn an_unlimited_timeout_that_cannot_be_kept_must_be_resolved() {
+    let imported = one("vg data\nfs_name /dev/sdx1\nfs_directory /srv/x\nfs_type ext4");
+    assert_note(&imported, ImportOutcome::ToFillIn, "run_script_timeout no_timeout", "fsck");
+    assert!(!package(&imported, "shop").contains("start_timeout ="));
+    assert!(package(&imported, "shop").contains("unresolved = [\"run_script_timeout no_timeout\"]"));
     let imported = one("external_script /etc/shop/cache.sh");
-    assert_note(&imported, ImportOutcome::Differs, "run_script_timeout no_timeout", "start_timeout");
-    assert_note(&imported, ImportOutcome::Differs, "halt_script_timeout no_timeout", "stop_timeout");
+    assert_note(&imported, ImportOutcome::ToFillIn, "run_script_timeout no_timeout", "start_timeout");
+    assert_note(&imported, ImportOutcome::ToFillIn, "halt_script_timeout no_timeout", "stop_timeout");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn directory(group: &str) -> String {
 }
 
 /// Whether a device is a volume of a group, by either of its names: `/dev/vg1/data`, `/dev/mapper/vg1-data`.
-pub(in crate::package) fn has_volume(group: &str, device: &str) -> bool {
+pub(crate) fn has_volume(group: &str, device: &str) -> bool {
     if let Some(name) = device.strip_prefix("/dev/mapper/") {
         return group_of(name).as_deref() == Some(group);
     }
