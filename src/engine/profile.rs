@@ -108,7 +108,7 @@ impl Profile {
         })
     }
 
-    /// The interval in a cluster with or without a witness. Openraft abandons a heartbeat when the next one is due, and the
+    /// The interval in a cluster with or without a witness. A heartbeat times out when the next one is due, and the
     /// quorum may depend on a distant witness.
     pub(crate) fn heartbeat_with(self, witness: bool) -> Duration {
         let longer = (self.election().0 * 4 / 5).min(WITNESS_HEARTBEAT_MAX);

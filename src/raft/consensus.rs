@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use openraft::async_runtime::{Instant, Select2, WatchReceiver};
+use openraft::errors::Fatal;
 use openraft::{AsyncRuntime, Raft};
 
 use super::applied::AppliedState;
@@ -141,6 +142,8 @@ pub(super) struct Inner<Rt: AsyncRuntime, P: Peers> {
     pub(super) peers: P,
     /// Set during the period after a restart in which a voter neither votes nor campaigns.
     pub(super) quiet: Arc<AtomicBool>,
+    /// Whether Raft was told to stop.
+    is_stopping: AtomicBool,
     /// The time of the last append request from a leader; initially the startup time.
     pub(super) leader_heard: Mutex<Rt::Instant>,
     pub(super) stall: super::fit::StallWatch<Rt>,
@@ -225,6 +228,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             raft,
             peers,
             quiet,
+            is_stopping: AtomicBool::new(false),
             leader_heard,
             stall,
             log,
@@ -317,15 +321,15 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// Never returns after a graceful [`shutdown`](Self::shutdown) of a healthy store.
     pub async fn failed(&self) -> Failure {
         let stopped = async {
-            // Server metrics rarely change and close when Raft stops. The full metrics change with every heartbeat.
-            let mut server = self.inner.raft.server_metrics();
-            while server.changed().await.is_ok() {}
+            // This channel rarely changes, and closes when Raft stops. The metrics change with every heartbeat.
+            let _closed = self.inner.raft.watch_vote_progress().wait_until(|_| false).await;
             let ended = self.inner.raft.wait(None).metrics(|m| m.running_state.is_err(), "failure").await;
             match ended.map(|metrics| metrics.running_state) {
-                Ok(Err(why @ (openraft::errors::Fatal::StorageError(_) | openraft::errors::Fatal::Panicked))) => {
+                // After a panic in the state machine, openraft reports an ordinary stop.
+                Ok(Err(why)) if !self.inner.is_stopping.load(Ordering::SeqCst) || !matches!(why, Fatal::Stopped) => {
                     Failure { why: format!("Raft stopped: {why}. Restart pkgctl-agent on this node"), disk: false }
                 }
-                Ok(Ok(()) | Err(openraft::errors::Fatal::Stopped)) | Err(_) => futures::future::pending().await,
+                Ok(_) | Err(_) => futures::future::pending().await,
             }
         };
         match Rt::select2(self.inner.health.failed(), stopped).await {
@@ -334,9 +338,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
+    pub(super) async fn stop_raft(&self) -> std::io::Result<()> {
+        self.inner.is_stopping.store(true, Ordering::SeqCst);
+        self.inner.raft.shutdown().await.map_err(|e| std::io::Error::other(e.to_string()))
+    }
+
     /// Shuts down gracefully: stops Raft, completes queued writes, and releases the store's files and lock.
     pub async fn shutdown(&self) {
-        if let Err(e) = self.inner.raft.shutdown().await {
+        if let Err(e) = self.stop_raft().await {
             tracing::warn!("Raft had already stopped: {e}");
         }
         let closed = durable(|done| {

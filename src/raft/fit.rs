@@ -59,7 +59,7 @@ impl<Rt: AsyncRuntime> StallWatch<Rt> {
         Self { log, seen: Mutex::new(None) }
     }
 
-    fn check(&self) -> Result<(), Unfit> {
+    pub(super) fn check(&self) -> Result<(), Unfit> {
         let (queued, answered) = self.log.progress();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if queued == answered {

@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
-use openraft::{AsyncRuntime, ChangeMembers};
+use openraft::impls::ChangeMembers;
+use openraft::raft::Precondition;
+use openraft::{AsyncRuntime, EntryPayload};
 
-use super::bind::types::Types;
+use super::bind::types::{LogId, Types, membership, membership_of};
 use super::consensus::Consensus;
 use super::peers::Peers;
 use super::propose::{Committed, ProposeError};
-use super::record::Member;
+use super::record::{Member, Membership};
 use super::status::{PeerProgress, RaftStatus, Role};
 use crate::engine::command::Entry;
 use crate::engine::{LogIndex, NodeId, State};
@@ -72,7 +74,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let members = BTreeMap::from([(self.node().0, Member { address })]);
         match self.inner.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(RaftError::APIError(e @ InitializeError::NotInMembers(_))) => {
+            Err(RaftError::APIError(
+                e @ (InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_)),
+            )) => {
                 return Err(ProposeError::Fatal { why: e.to_string() });
             }
             Err(RaftError::Fatal(fatal)) => return Err(ProposeError::Fatal { why: self.fatal(&fatal) }),
@@ -86,7 +90,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// When this node is not the leader, or another change is in progress.
     pub async fn add_learner(&self, node: NodeId, address: SocketAddr) -> Result<LogIndex, MembersError> {
         let added = self.inner.raft.add_learner(node.0, Member { address }, false).await;
-        self.changed(added.map(|written| written.log_id.index))
+        self.changed(added.map(|written| written.log_id)).map(index_of)
     }
 
     /// Promotes a learner that has caught up to a voter.
@@ -99,7 +103,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             return Err(MembersError::NotMember { node });
         }
         self.caught_up(node, PROMOTE_LAG)?;
-        self.change(ChangeMembers::AddVoterIds([node.0].into()), true).await
+        self.change_voters(VoterChange::Promote(node)).await
     }
 
     /// Demotes a voter to a learner.
@@ -111,7 +115,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if status.voters == BTreeSet::from([node]) {
             return Err(MembersError::LastVoter);
         }
-        self.change(ChangeMembers::RemoveVoters([node.0].into()), true).await
+        self.change_voters(VoterChange::Demote(node)).await
     }
 
     /// Removes a voter or learner from Raft.
@@ -124,9 +128,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             if status.voters.len() == 1 {
                 return Err(MembersError::LastVoter);
             }
-            return self.change(ChangeMembers::RemoveVoters([node.0].into()), false).await;
+            return self.change_voters(VoterChange::Remove(node)).await;
         }
-        self.change(ChangeMembers::RemoveNodes([node.0].into()), true).await
+        let removed = self.inner.raft.change_membership(ChangeMembers::RemoveNodes([node.0].into()), true).await;
+        self.changed(removed.map(|written| written.log_id)).map(index_of)
     }
 
     /// Completes a change of voters that an earlier leader left in the joint configuration. Removed voters become
@@ -136,7 +141,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// When this node is not the leader, or the joint configuration is not committed yet.
     pub async fn finish_change(&self) -> Result<LogIndex, MembersError> {
         self.leading()?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
+        self.change_voters(VoterChange::Finish).await
     }
 
     /// Transfers leadership to a voter that has caught up, and waits until this node has stepped down.
@@ -164,17 +169,23 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// Not cancellation-safe.
     async fn run_transfer(&self, to: NodeId) -> Result<(), MembersError> {
         let failed = |e: openraft::errors::Fatal<Types<Rt>>| MembersError::Unknown { why: e.to_string() };
+        let before = self.status();
         self.inner.raft.trigger().transfer_leader(to.0).await.map_err(failed)?;
         let patience = 2 * self.profile().election().1;
-        if self.wait_for_step_down(patience).await {
-            return Ok(());
+        let mut successor = self.wait_for_successor(before.term, patience).await;
+        if successor.is_none() {
+            // After a failed transfer, a leader rejects writes until the next election. A voter calls that election
+            // itself, but a leader that has lost its vote can only suspend its heartbeats.
+            self.inner.raft.runtime_config().heartbeat(false);
+            successor = self.wait_for_successor(before.term, 4 * patience).await;
+            self.inner.raft.runtime_config().heartbeat(true);
         }
-        // Openraft now rejects writes on this leader, and a transfer cannot be cancelled. Suspend heartbeats to force
-        // an election.
-        self.inner.raft.runtime_config().heartbeat(false);
-        let stepped_down = self.wait_for_step_down(4 * patience).await;
-        self.inner.raft.runtime_config().heartbeat(true);
-        if stepped_down { Err(MembersError::NotTaken { to }) } else { Err(self.no_successor_error(&self.status())) }
+        let after = self.status();
+        match successor {
+            Some(successor) if successor == to => Ok(()),
+            None if after.is_leader() => Err(self.no_successor_error(&after)),
+            Some(_) | None => Err(MembersError::NotTaken { to }),
+        }
     }
 
     /// Transfers leadership to the most up-to-date voter. A witness is chosen only if no other voter can lead.
@@ -222,9 +233,15 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         MembersError::Unheard { nodes: self.read(|state| describe_last_contacts(status, |id| state.name_of(id))) }
     }
 
-    async fn wait_for_step_down(&self, within: Duration) -> bool {
+    /// Waits until this node has voted for another node or been elected again, in a term after `term`.
+    async fn wait_for_successor(&self, term: u64, within: Duration) -> Option<NodeId> {
+        let me = self.node().0;
         let waiting = self.inner.raft.wait(Some(within));
-        waiting.metrics(|m| m.state != openraft::ServerState::Leader, "another leader").await.is_ok()
+        let decided = waiting.metrics(
+            |m| m.vote.leader_id.term > term && (m.vote.committed || m.vote.leader_id.voted_for != me),
+            "a successor",
+        );
+        decided.await.ok().map(|metrics| NodeId(metrics.vote.leader_id.voted_for))
     }
 
     fn leading(&self) -> Result<RaftStatus, MembersError> {
@@ -248,32 +265,92 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Member>, retain: bool) -> Result<LogIndex, MembersError> {
-        let changed = self.inner.raft.change_membership(change, retain).await;
-        self.changed(changed.map(|written| written.log_id.index))
+    /// Changes the voters by joint consensus. Openraft's `change_membership` omits the joint step when a single voter
+    /// changes, which would let one node of a pair demote the other without its agreement (two-nodes.md, P2).
+    async fn change_voters(&self, change: VoterChange) -> Result<LogIndex, MembersError> {
+        let current = self.inner.raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
+        let current = current.map_err(|fatal| MembersError::Unknown { why: self.fatal(&fatal) })?;
+        let (joint, goal) = change.steps(membership(current.membership()))?;
+        let mut last = *current.log_id();
+        if let Some(joint) = joint {
+            last = Some(self.append_membership(&joint, last).await?);
+        }
+        self.append_membership(&goal, last).await.map(index_of)
+    }
+
+    /// Commits a membership, unless another one has been written since the entry `last`.
+    async fn append_membership(&self, next: &Membership, last: Option<LogId>) -> Result<LogId, MembersError> {
+        let next = membership_of(next).map_err(|why| MembersError::Unknown { why })?;
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: last };
+        let appended = self.inner.raft.append_membership(next, EntryPayload::Blank, [unchanged]).await;
+        self.changed(appended.map(|written| written.log_id))
     }
 
     fn changed(
         &self,
-        outcome: Result<u64, RaftError<Types<Rt>, ClientWriteError<Types<Rt>>>>,
-    ) -> Result<LogIndex, MembersError> {
+        outcome: Result<LogId, RaftError<Types<Rt>, ClientWriteError<Types<Rt>>>>,
+    ) -> Result<LogId, MembersError> {
         match outcome {
-            Ok(index) => Ok(LogIndex(index)),
+            Ok(written) => Ok(written),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(MembersError::NotLeader { leader: self.hint(&forward) })
             }
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => Err(match error {
-                ChangeMembershipError::InProgress(_) => MembersError::Busy,
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
+                    MembersError::Busy
+                }
                 ChangeMembershipError::EmptyMembership(_) => MembersError::LastVoter,
                 ChangeMembershipError::LearnerNotFound(e) => MembersError::NotMember { node: NodeId(e.node_id) },
                 other => MembersError::Unknown { why: other.to_string() },
             }),
-            Err(RaftError::APIError(
-                e @ (ClientWriteError::LogEntryDiscarded(_) | ClientWriteError::PreconditionFailed(_)),
-            )) => Err(MembersError::Unknown { why: e.to_string() }),
+            Err(RaftError::APIError(ClientWriteError::PreconditionFailed(_))) => Err(MembersError::Busy),
+            Err(RaftError::APIError(e @ ClientWriteError::LogEntryDiscarded(_))) => {
+                Err(MembersError::Unknown { why: e.to_string() })
+            }
             Err(RaftError::Fatal(fatal)) => Err(MembersError::Unknown { why: self.fatal(&fatal) }),
         }
     }
+}
+
+#[derive(Clone, Copy)]
+enum VoterChange {
+    Promote(NodeId),
+    Demote(NodeId),
+    Remove(NodeId),
+    /// Leaves a joint configuration.
+    Finish,
+}
+
+impl VoterChange {
+    /// The joint membership, unless the voters stay the same, and the final one.
+    fn steps(self, current: Membership) -> Result<(Option<Membership>, Membership), MembersError> {
+        let old = current.configs.last().cloned().unwrap_or_default();
+        let mut new = old.clone();
+        let mut members = current.members.clone();
+        match self {
+            Self::Promote(node) if !members.contains_key(&node) => return Err(MembersError::NotMember { node }),
+            Self::Promote(node) => {
+                new.insert(node);
+            }
+            Self::Demote(node) => {
+                new.remove(&node);
+            }
+            Self::Remove(node) => {
+                new.remove(&node);
+                members.remove(&node);
+            }
+            Self::Finish => {}
+        }
+        if new.is_empty() {
+            return Err(MembersError::LastVoter);
+        }
+        let joint = (new != old).then(|| Membership { configs: vec![old, new.clone()], ..current });
+        Ok((joint, Membership { configs: vec![new], members }))
+    }
+}
+
+fn index_of(id: LogId) -> LogIndex {
+    LogIndex(id.index)
 }
 
 fn witnesses(state: &State) -> BTreeSet<NodeId> {

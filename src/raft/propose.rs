@@ -351,7 +351,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     }
 
     /// The last applied entry, once it is later than `after` or the time is up. For long waits: [`Self::applied`] watches
-    /// openraft's metrics, which wake every watcher a hundred times per second.
+    /// openraft's metrics, which wake every watcher with each heartbeat.
     pub(crate) async fn applied_after(&self, after: LogIndex, within: Duration) -> LogIndex {
         if self.read(|state| state.applied) <= after {
             let mut progress = self.inner.raft.watch_apply_progress();

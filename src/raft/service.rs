@@ -9,9 +9,7 @@ use std::sync::atomic::Ordering;
 
 use openraft::AsyncRuntime;
 use openraft::async_runtime::{Instant, WatchReceiver};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -50,7 +48,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let append: Append = parse(body)?;
         check_sender(from, append.vote)?;
         append.entries.iter().try_for_each(readable)?;
+        // Openraft answers heartbeats without waiting for the disk, so the leader would count this node towards quorum.
+        self.inner.stall.check().map_err(|stalled| stalled.to_string())?;
         let entries: Result<Vec<_>, String> = append.entries.iter().map(entry_of).collect();
+        let last = append.entries.last().map(|entry| entry.mark).or(append.after);
         let request = AppendEntriesRequest {
             vote: vote_of(append.vote),
             prev_log_id: append.after.map(log_id),
@@ -58,14 +59,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             leader_commit: append.committed.map(log_id),
         };
         let answer = self.inner.raft.append_entries(request).await.map_err(|e| e.to_string())?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner) = Rt::Instant::now();
         }
         Ok(match answer {
-            AppendEntriesResponse::Success => Appended::All,
-            AppendEntriesResponse::PartialSuccess(last) => Appended::UpTo(last.map(mark)),
-            AppendEntriesResponse::Conflict => Appended::Conflict,
-            AppendEntriesResponse::HigherVote(higher) => Appended::HigherVote(vote(&higher)),
+            Ok(matching) if matching.map(mark) == last => Appended::All,
+            Ok(matching) => Appended::UpTo(matching.map(mark)),
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(higher)) => Appended::HigherVote(vote(&higher)),
         })
     }
 
@@ -86,7 +87,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         check_sender(from, ask.vote)?;
         self.not_quiet()?;
         let last_log_id = ask.last.map(log_id);
-        Ok(VoteRequest { vote: vote_of(ask.vote), last_log_id, leadership_transfer: ask.transfer })
+        // The request does not name the leader that began the transfer. It is the leader of the preceding term.
+        let followed = self.inner.raft.metrics().borrow_watched().vote;
+        let is_transfer = ask.transfer && followed.committed && followed.leader_id.term + 1 == ask.vote.term;
+        Ok(VoteRequest {
+            vote: vote_of(ask.vote),
+            last_log_id,
+            leadership_transfer_from: is_transfer.then_some(followed),
+        })
     }
 
     async fn install(&self, from: NodeId, body: &[u8]) -> Answer<SnapshotTaken> {

@@ -11,7 +11,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};
 
-use super::bind::types::Types;
+use super::bind::types::{LogId, RaftVote, Types};
 use crate::engine::{LogIndex, NodeId};
 use crate::package::Millis;
 
@@ -153,7 +153,7 @@ pub(super) fn status_of<Rt: AsyncRuntime>(
         term: metrics.current_term,
         leader: leader.and_then(|id| Some((id, *addresses.get(&id)?))),
         voters: membership.voter_ids().map(NodeId).collect(),
-        learners: membership.learner_ids().map(NodeId).collect(),
+        learners: membership.non_write_voter_ids().map(NodeId).collect(),
         changing: membership.get_joint_config().len() > 1,
         last_log: metrics.last_log_index.map(LogIndex),
         committed: metrics.cluster_committed.map(|id| LogIndex(id.index)),
@@ -194,12 +194,34 @@ fn progress<Rt: AsyncRuntime>(
     addresses.keys().filter(|id| **id != me).map(peer).collect()
 }
 
-/// Notifies of changes to this node's role, leader, term or membership. Unlike the full metrics, it does not wake on
-/// every heartbeat.
+/// Notifies of changes to this node's role, leader, term or membership, but not of heartbeats.
 pub struct LeadershipWatch<Rt: AsyncRuntime> {
     server: WatchReceiverOf<Types<Rt>, RaftServerMetrics<Types<Rt>>>,
     all: WatchReceiverOf<Types<Rt>, RaftMetrics<Types<Rt>>>,
+    reported: Leadership,
     has_ended: bool,
+}
+
+/// Openraft's server metrics without the time of the last heartbeat.
+#[derive(PartialEq)]
+struct Leadership {
+    vote: RaftVote,
+    state: ServerState,
+    leader: Option<u64>,
+    membership: Option<LogId>,
+    committed_membership: Option<LogId>,
+}
+
+impl Leadership {
+    fn of<Rt: AsyncRuntime>(metrics: &RaftServerMetrics<Types<Rt>>) -> Self {
+        Self {
+            vote: metrics.vote,
+            state: metrics.state,
+            leader: metrics.current_leader,
+            membership: *metrics.membership_config.log_id(),
+            committed_membership: *metrics.committed_membership_config.log_id(),
+        }
+    }
 }
 
 impl<Rt: AsyncRuntime> LeadershipWatch<Rt> {
@@ -208,17 +230,21 @@ impl<Rt: AsyncRuntime> LeadershipWatch<Rt> {
         server: WatchReceiverOf<Types<Rt>, RaftServerMetrics<Types<Rt>>>,
         all: WatchReceiverOf<Types<Rt>, RaftMetrics<Types<Rt>>>,
     ) -> Self {
-        Self { server, all, has_ended: false }
+        let reported = Leadership::of(&server.borrow_watched());
+        Self { server, all, reported, has_ended: false }
     }
 
     /// Waits for the next change. Shutdown counts as a final change, after which this returns false.
     pub async fn changed(&mut self) -> bool {
-        if self.server.changed().await.is_err() {
-            return !std::mem::replace(&mut self.has_ended, true);
+        while Leadership::of(&self.server.borrow_watched()) == self.reported {
+            if self.server.changed().await.is_err() {
+                return !std::mem::replace(&mut self.has_ended, true);
+            }
         }
         // The metrics that `status` reads are published slightly later. Wait for them, or the caller could miss the
         // change.
         while !self.is_in_status() && self.all.changed().await.is_ok() {}
+        self.reported = Leadership::of(&self.server.borrow_watched());
         true
     }
 

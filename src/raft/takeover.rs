@@ -16,7 +16,7 @@ use crate::engine::State;
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// Stops Raft permanently, but leaves the store open. Returns the final result of the whole log.
     pub(crate) async fn freeze(&self) -> io::Result<AppliedState> {
-        self.inner.raft.shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
+        self.stop_raft().await?;
         self.apply_whole_log()
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use crate::testbed::{Rng, Testbed};
 use openraft::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use pkgctl::engine::{LogIndex, NodeId};
 use pkgctl::raft::DiskTime;
+use sim_runtime::SimRuntime;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const STEPS: u64 = 25;
@@ -88,7 +88,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-#[test]
+#[lab_test::extended]
 fn nothing_acknowledged_is_lost_whatever_happens() {
     let seeds = number("RAFT_SEED").map_or(0..number("RAFT_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let mut acknowledged = 0;
@@ -96,7 +96,7 @@ fn nothing_acknowledged_is_lost_whatever_happens() {
         let outcome = std::panic::catch_unwind(|| run(seed));
         acknowledged += match outcome {
             Ok(list) => list.len(),
-            Err(_) => panic!("replay with: RAFT_SEED={seed} cargo test --test raft chaos::"),
+            Err(_) => panic!("replay with: RAFT_SEED={seed} cargo extended chaos::"),
         };
     }
     assert!(acknowledged > 0, "nothing was ever acknowledged");

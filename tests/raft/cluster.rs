@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::testbed::{PATIENCE, Testbed};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Instant;
-use openraft_rt_sim::SimRuntime;
 use pkgctl::engine::kv::VALUE_MAX_BYTES;
 use pkgctl::engine::lease::{Knowledge, Learn};
 use pkgctl::engine::{FOUNDER, LogIndex, NodeId, Profile, Reply};
 use pkgctl::raft::{DiskTime, MembersError, ProposeError, ReadError, Role, Unfit};
+use sim_runtime::SimRuntime;
 
 type RealRuntime = openraft::TokioRuntime;
 
@@ -24,7 +24,7 @@ const RESTART_TAKES: Duration = Duration::from_millis(400);
 macro_rules! on_both_runtimes {
     ($($scenario:ident),* $(,)?) => {
         mod simulated {
-            $(#[test] fn $scenario() {
+            $(#[lab_test::extended] fn $scenario() {
                 use super::AsyncRuntime;
                 for seed in 0..3 {
                     // From a fast disk to one so slow that a power cut always finds something unwritten.
@@ -56,6 +56,8 @@ on_both_runtimes!(
     a_large_snapshot_is_transferred_during_writes,
     leadership_is_handed_over,
     a_transfer_to_an_isolated_node_does_not_block_writes_forever,
+    one_node_of_a_pair_cannot_demote_the_other_alone,
+    heartbeats_are_not_reported_as_changes_of_leadership,
     a_failed_sync_retires_the_node_and_the_others_continue,
     power_lost_everywhere_at_once_loses_nothing,
     a_minority_refuses_writes_and_linearizable_reads,
@@ -200,10 +202,38 @@ async fn a_transfer_to_an_isolated_node_does_not_block_writes_forever<Rt: AsyncR
     let isolated = if leader.node() == N3 { N2 } else { N3 };
     testbed.isolate(isolated);
     let handed = leader.transfer_leader(isolated).await;
-    assert!(matches!(handed, Ok(()) | Err(MembersError::NotTaken { .. })), "{handed:?}");
+    assert!(matches!(handed, Err(MembersError::NotTaken { .. })), "{handed:?}");
     testbed.write(&leader, 5).await;
     testbed.heal();
     testbed.all_agree().await;
+}
+
+/// P2 of the two-node protocol.
+async fn one_node_of_a_pair_cannot_demote_the_other_alone<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+    testbed.cluster(2).await;
+    let leader = testbed.leader().await;
+    testbed.write(&leader, 5).await;
+    let peer = if leader.node() == N1 { N2 } else { N1 };
+    let committed = leader.status().last_log;
+    testbed.isolate(peer);
+    let demoted = Rt::timeout(RESTART_TAKES, leader.demote(peer)).await;
+    assert!(!matches!(demoted, Ok(Ok(_))), "{demoted:?}");
+    let status = leader.status();
+    assert!(status.voters.contains(&peer) && status.committed <= committed, "{status:?}");
+}
+
+async fn heartbeats_are_not_reported_as_changes_of_leadership<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+    testbed.cluster(3).await;
+    testbed.write(&testbed.leader().await, 1).await;
+    testbed.all_agree().await;
+    let follower = testbed.up().into_iter().find(|node| !node.status().is_leader()).unwrap();
+    let before = follower.status();
+    let mut leadership = follower.leadership();
+    let is_reported = Rt::timeout(RESTART_TAKES, leadership.changed()).await.is_ok();
+    let after = follower.status();
+    // On the real runtime, a stall can cause an election.
+    let has_changed = (before.term, before.role, before.leader) != (after.term, after.role, after.leader);
+    assert!(!is_reported || has_changed, "{after:?}");
 }
 
 async fn a_failed_sync_retires_the_node_and_the_others_continue<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {

@@ -4,4 +4,5 @@ mod chaos;
 mod cluster;
 mod flat;
 mod power;
+mod runtime;
 mod testbed;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
@@ -150,7 +150,8 @@ impl<Rt: AsyncRuntime, P: Peers> Remote<Rt, P> {
         rpc: VoteRequest<Types<Rt>>,
         within: Duration,
     ) -> Result<VoteResponse<Types<Rt>>, RPCError<Types<Rt>>> {
-        let ask = Ask { vote: vote(&rpc.vote), last: rpc.last_log_id.map(mark), transfer: rpc.leadership_transfer };
+        let transfer = rpc.leadership_transfer_from.is_some();
+        let ask = Ask { vote: vote(&rpc.vote), last: rpc.last_log_id.map(mark), transfer };
         let asked: Asked = self.ask(call, &ask, within).await?;
         Ok(VoteResponse { vote: vote_of(asked.vote), vote_granted: asked.granted, last_log_id: asked.last.map(log_id) })
     }
@@ -163,8 +164,8 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
         &mut self,
         rpc: AppendEntriesRequest<Types<Rt>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<Rt>>, RPCError<Types<Rt>>> {
-        // Openraft times out heartbeats itself. Allow the full time, for high-latency links.
+    ) -> Result<AppendResult<Types<Rt>>, RPCError<Types<Rt>>> {
+        // A heartbeat gets the hard limit instead of the soft one, for high-latency links.
         let within = if rpc.entries.is_empty() { option.hard_ttl() } else { self.append_within };
         let mut append = Append {
             vote: vote(&rpc.vote),
@@ -172,20 +173,22 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
             entries: rpc.entries.into_iter().map(record).collect(),
             committed: rpc.leader_commit.map(mark),
         };
-        let whole = append.entries.len();
         let body = encode_bounded(&mut append);
-        let sent = append.entries.last().map(|last| log_id(last.mark));
         let known = self.acknowledgements.as_ref().map(|all| (all, all.before_sending(self.to, append.vote.term)));
         let appended: Appended = self.call(PeerCall::Append, body, within).await?;
         if known.is_some_and(|(all, before)| !all.admit(self.to, before, &append, &appended)) {
             return Err(unreachable(format!("node {} has lost log entries that it acknowledged", self.to)));
         }
         Ok(match appended {
-            Appended::All if append.entries.len() < whole => AppendEntriesResponse::PartialSuccess(sent),
-            Appended::All => AppendEntriesResponse::Success,
-            Appended::UpTo(last) => AppendEntriesResponse::PartialSuccess(last.map(log_id)),
-            Appended::Conflict => AppendEntriesResponse::Conflict,
-            Appended::HigherVote(higher) => AppendEntriesResponse::HigherVote(vote_of(higher)),
+            // If the request was shortened, openraft sends the rest next.
+            Appended::All => Ok(append.entries.last().map(|last| last.mark).or(append.after).map(log_id)),
+            Appended::UpTo(last) => Ok(last.map(log_id)),
+            Appended::Conflict => {
+                let invalid = || unreachable(format!("node {} reported a conflict before the first entry", self.to));
+                // The wire format has no hint, so openraft bisects the log.
+                Err(AppendError::Conflict { log_id: log_id(append.after.ok_or_else(invalid)?), hint: None })
+            }
+            Appended::HigherVote(higher) => Err(AppendError::HigherVote(vote_of(higher))),
         })
     }
 

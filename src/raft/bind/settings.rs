@@ -51,7 +51,7 @@ pub fn settings(profile: Profile, witness: bool, cluster: String, quiet: bool) -
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         // Reconnect to a returning node within a heartbeat interval instead of the default second.
-        backoff: format!("{heartbeat}ms {heartbeat}ms {heartbeat}ms"),
+        backoff: Some(format!("{heartbeat}ms {heartbeat}ms {heartbeat}ms")),
         ..Config::default()
     };
     config.validate().map(Arc::new)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{AsyncRuntime, StorageError};
-use openraft_rt_sim::SimRuntime;
+use sim_runtime::SimRuntime;
 use tempfile::TempDir;
 
 use super::disk_time::DiskTime;

@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
-use openraft::impls::{BoxedErrorSource, InlineBatch, ProgressResponder, leader_id_std};
+use openraft::impls::{BoxedErrorSource, ChangeMembers, InlineBatch, ProgressResponder, leader_id_std};
 use openraft::vote::RaftLeaderId;
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
@@ -25,15 +25,15 @@ pub type LogId = openraft::LogId<Committed>;
 /// Openraft's vote.
 pub type RaftVote = openraft::Vote<LeaderId>;
 /// Openraft's log entry.
-pub type LogEntry = openraft::Entry<Committed, EntryPayload<Proposal, u64, Member>>;
+pub type LogEntry = openraft::Entry<Committed, EntryPayload<Proposal, Members>>;
 /// Openraft's membership.
-pub type Members = openraft::Membership<u64, Member>;
+pub type Members = openraft::impls::Membership<u64, Member>;
 /// Openraft's membership with its log position.
-pub type StoredMembers = openraft::StoredMembership<Committed, u64, Member>;
+pub type StoredMembers = openraft::StoredMembership<Committed, Members>;
 /// Openraft's description of a snapshot.
-pub type SnapshotMeta = openraft::SnapshotMeta<Committed, u64, Member>;
+pub type SnapshotMeta = openraft::SnapshotMeta<Committed, Members>;
 /// Openraft's snapshot.
-pub type RaftSnapshot = openraft::Snapshot<Committed, u64, Member, SnapshotFile>;
+pub type RaftSnapshot = openraft::Snapshot<Committed, Members, SnapshotFile>;
 
 /// Openraft's types on a given runtime.
 pub struct Types<Rt>(PhantomData<fn() -> Rt>);
@@ -54,10 +54,12 @@ impl<Rt: AsyncRuntime> RaftTypeConfig for Types<Rt> {
     type R = Reply;
     type NodeId = u64;
     type Node = Member;
+    type Membership = Members;
+    type MembershipEdit = ChangeMembers<u64, Member>;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = RaftVote;
-    type Payload = EntryPayload<Proposal, u64, Member>;
+    type Payload = EntryPayload<Proposal, Members>;
     type Entry = LogEntry;
     type AsyncRuntime = Rt;
     type Responder<T>

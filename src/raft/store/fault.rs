@@ -102,7 +102,7 @@ mod tests {
     use std::time::Duration;
 
     use openraft::AsyncRuntime;
-    use openraft_rt_sim::SimRuntime;
+    use sim_runtime::SimRuntime;
 
     use super::*;
 

@@ -126,8 +126,6 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cli",
         ],
     ),
-    // Separate Cargo packages.
-    ("crates", &[]),
 ];
 
 #[test]

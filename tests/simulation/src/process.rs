@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use openraft::AsyncRuntime;
-use openraft_rt_sim::{SimJoinHandle, SimRuntime, SimSleep};
+use sim_runtime::{SimJoinHandle, SimRuntime, SimSleep};
 
 use crate::rt::HostRt;
 use test_support::Random;

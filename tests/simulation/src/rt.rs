@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::{SimInstant, SimRuntime};
+use sim_runtime::{SimInstant, SimRuntime};
 
 use crate::process;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use openraft::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use pkgctl::engine::Profile;
+use sim_runtime::SimRuntime;
 
 use crate::check::idle::Idle;
 use crate::check::linear::History;

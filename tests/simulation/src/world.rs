@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
-use openraft_rt_sim::{SimInstant, SimRuntime};
 use pkgctl::engine::lease::Rules;
 use pkgctl::engine::{NodeId, Profile};
+use sim_runtime::SimRuntime;
 
 use crate::acts::Activities;
 use crate::check::writes::Writes;
@@ -69,7 +69,7 @@ pub struct World {
 
 /// True time, in nanoseconds since the run began.
 pub fn now() -> u64 {
-    let now = SimInstant::try_now().map(SimInstant::elapsed_since_start).unwrap_or_default();
+    let now = sim_runtime::elapsed();
     u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
 }
 

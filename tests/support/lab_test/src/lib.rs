@@ -1,21 +1,55 @@
-//! `#[lab]` instead of `#[test]`: the test is run by `crate::machine::running`.
+//! Attributes that replace `#[test]` and assign a test to a tier. See docs/internals/testing.md.
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
-/// Turns a function into a test that passes its body to `crate::machine::running` as a closure.
+const BASIC: &str = "#[test]";
+const EXTENDED: &str = r#"#[test] #[cfg_attr(not(feature = "extended-tests"), ignore = "run `cargo extended`")]"#;
+
+/// A test that only `cargo extended` runs.
+#[proc_macro_attribute]
+pub fn extended(arguments: TokenStream, function: TokenStream) -> TokenStream {
+    if !arguments.is_empty() {
+        return error("#[extended] takes no arguments");
+    }
+    let mut test = parse(EXTENDED);
+    test.extend(function);
+    test
+}
+
+/// A cluster test, whose body is passed to `crate::machine::running` as a closure. `cargo test` runs it only if it is
+/// marked `#[lab(basic)]`.
 #[proc_macro_attribute]
 pub fn lab(arguments: TokenStream, function: TokenStream) -> TokenStream {
-    let mut tokens: Vec<TokenTree> = function.into_iter().collect();
-    let Some(TokenTree::Group(body)) = tokens.pop().filter(|_| arguments.is_empty()) else {
-        return "compile_error!(\"#[lab] is for a function, and takes no arguments\");".parse().unwrap_or_default();
+    let mut test = match arguments.to_string().as_str() {
+        "" if function.clone().into_iter().any(is_ignore) => parse(BASIC),
+        "" => parse(EXTENDED),
+        "basic" => parse(BASIC),
+        _ => return error("write #[lab] or #[lab(basic)]"),
     };
-    let closure: TokenStream = [TokenTree::Group(body)].into_iter().collect();
-    let mut call: TokenStream = "crate::machine::running".parse().unwrap_or_default();
-    let mut argument: TokenStream = "||".parse().unwrap_or_default();
-    argument.extend(closure);
-    call.extend([TokenTree::Group(Group::new(Delimiter::Parenthesis, argument))]);
-    let mut test: TokenStream = "#[test]".parse().unwrap_or_default();
+    let mut tokens: Vec<TokenTree> = function.into_iter().collect();
+    let Some(body @ TokenTree::Group(_)) = tokens.pop() else {
+        return error("#[lab] applies to a function");
+    };
+    let mut closure = parse("||");
+    closure.extend([body]);
+    let mut call = parse("crate::machine::running");
+    call.extend([TokenTree::Group(Group::new(Delimiter::Parenthesis, closure))]);
     test.extend(tokens);
     test.extend([TokenTree::Group(Group::new(Delimiter::Brace, call))]);
     test
+}
+
+/// Whether the token is the bracketed part of `#[ignore]`, which a test may have only once.
+fn is_ignore(token: TokenTree) -> bool {
+    let TokenTree::Group(group) = token else { return false };
+    let name = group.stream().into_iter().next();
+    group.delimiter() == Delimiter::Bracket && name.is_some_and(|name| name.to_string() == "ignore")
+}
+
+fn parse(code: &str) -> TokenStream {
+    code.parse().unwrap_or_default()
+}
+
+fn error(message: &str) -> TokenStream {
+    parse(&format!("compile_error!({message:?});"))
 }
