@@ -154,18 +154,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reads the elements of an array or map, and fails unless `read` consumes all of them.
-    fn within<T>(
-        &mut self,
-        length: u32,
-        read: impl FnOnce(&mut Values<'_, '_>) -> Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
+    /// Begins an array or map. Like `leave`, it is not generic, because a copy would be compiled for every visitor.
+    fn enter(&mut self) -> Result<(), ReadError> {
         self.depth = self.depth.checked_sub(1).ok_or_else(|| ReadError::Form("values are nested too deeply".into()))?;
-        let mut values = Values { of: self, left: length };
-        let value = read(&mut values)?;
-        let left = values.left;
+        Ok(())
+    }
+
+    /// Ends an array or map, and fails if any of its elements are `left`.
+    fn leave(&mut self, left: u32) -> Result<(), ReadError> {
         self.depth += 1;
-        if left == 0 { Ok(value) } else { Err(ReadError::Form(format!("it has {left} values too many"))) }
+        if left == 0 { Ok(()) } else { Err(ReadError::Form(format!("it has {left} values too many"))) }
     }
 }
 
@@ -173,17 +171,24 @@ impl<'de> de::Deserializer<'de> for &mut Reader<'_> {
     type Error = ReadError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
-        match self.head()? {
-            Head::Nil => visitor.visit_unit(),
-            Head::Bool(value) => visitor.visit_bool(value),
-            Head::Unsigned(value) => visitor.visit_u64(value),
-            Head::Signed(value) => visitor.visit_i64(value),
-            Head::Float(value) => visitor.visit_f64(value),
-            Head::Text(value) => visitor.visit_str(value),
-            Head::Bytes(value) => visitor.visit_bytes(value),
-            Head::Array(length) => self.within(length, |values| visitor.visit_seq(values)),
-            Head::Map(length) => self.within(length, |values| visitor.visit_map(values)),
+        let (length, is_map) = match self.head()? {
+            Head::Nil => return visitor.visit_unit(),
+            Head::Bool(value) => return visitor.visit_bool(value),
+            Head::Unsigned(value) => return visitor.visit_u64(value),
+            Head::Signed(value) => return visitor.visit_i64(value),
+            Head::Float(value) => return visitor.visit_f64(value),
+            Head::Text(value) => return visitor.visit_str(value),
+            Head::Bytes(value) => return visitor.visit_bytes(value),
+            Head::Array(length) => (length, false),
+            Head::Map(length) => (length, true),
+        };
+        self.enter()?;
+        let mut values = Values { of: self, left: length };
+        let value = if is_map { visitor.visit_map(&mut values) } else { visitor.visit_seq(&mut values) };
+        if value.is_ok() {
+            values.of.leave(values.left)?;
         }
+        value
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
