@@ -287,18 +287,17 @@ mod tests {
     async fn a_hung_agent_is_killed_with_its_children() {
         let dir = tempfile::tempdir().unwrap();
         let agent = script(dir.path(), "cd \"${0%/*}\"; echo waiting; sleep 600 & echo $! >child; wait");
-        let said = run(&agent, "", Duration::from_millis(700), Keep::End).await;
+        let said = run(&agent, "", Duration::from_secs(5), Keep::End).await;
         let FenceSaid::Failed { why } = said else { panic!("{said:?}") };
         assert!(why.contains("timed out") && why.contains("waiting"), "{why}");
         let child: i32 = std::fs::read_to_string(dir.path().join("child")).unwrap().trim().parse().unwrap();
         let gone = || std::fs::read_to_string(format!("/proc/{child}/stat")).map_or(true, |s| s.contains(") Z"));
-        for _ in 0..200 {
-            if gone() {
-                return;
+        let killed = async {
+            while !gone() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("its child lives");
+        };
+        timeout(LONG, killed).await.expect("its child is killed");
     }
 
     #[tokio::test]

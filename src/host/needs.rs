@@ -446,8 +446,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let script = |name: &str, text: &str| {
             let path = dir.path().join(name);
-            std::fs::write(&path, text).unwrap();
-            std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+            // Copied by another process, so that no inherited write descriptor makes exec fail with ETXTBSY.
+            let draft = dir.path().join("draft");
+            std::fs::write(&draft, text).unwrap();
+            std::fs::set_permissions(&draft, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+            assert!(std::process::Command::new("cp").arg("-p").arg(&draft).arg(&path).status().unwrap().success());
             path.to_str().unwrap().to_owned()
         };
         let examined = async |path: &str| {

@@ -26,6 +26,8 @@ pub mod introduction;
 pub mod join;
 pub mod listener;
 pub mod only_here;
+#[cfg(test)]
+mod own_process;
 pub mod peers;
 pub mod port;
 pub mod presence;

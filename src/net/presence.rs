@@ -37,10 +37,14 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
+    use crate::net::own_process;
 
     #[tokio::test]
     async fn any_listener_counts_except_a_node_that_awaits_an_invitation() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        if own_process::delegate() {
+            return;
+        }
+        let listener = TcpListener::bind(own_process::any_port()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let closes = async { drop(listener.accept().await.unwrap()) };
         assert!(tokio::join!(answers(address), closes).0, "something else");

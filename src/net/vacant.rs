@@ -40,17 +40,15 @@ pub fn prove(cluster: SocketAddr, links: &[SocketAddr], http: Option<SocketAddr>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::own_process;
 
     #[test]
     fn each_port_in_use_is_reported() {
-        let free = || loop {
-            let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
-            let address = tcp.local_addr().unwrap();
-            if UdpSocket::bind(address).is_ok() {
-                return address;
-            }
-        };
-        let (cluster, link, http) = (free(), free(), free());
+        if own_process::delegate() {
+            return;
+        }
+        let listeners = [(); 3].map(|()| TcpListener::bind(own_process::any_port()).unwrap());
+        let [cluster, link, http] = listeners.map(|listener| listener.local_addr().unwrap());
         prove(cluster, &[link], Some(http)).unwrap();
         for (protocol, address) in [("tcp", cluster), ("tcp", http)] {
             let _held = TcpListener::bind(address).unwrap();

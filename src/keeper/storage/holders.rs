@@ -233,17 +233,24 @@ impl Process {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
     use super::*;
 
     #[test]
     fn a_process_is_listed_with_its_use_of_the_mount() {
         let dir = tempfile::tempdir().unwrap();
         let path = fs::canonicalize(dir.path()).unwrap();
-        let mut child = std::process::Command::new("/bin/sleep").arg("1000").current_dir(&path).spawn().unwrap();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "echo; read line"]).current_dir(&path).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        // `spawn` can return before the kernel has renamed the process.
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         let found = of_mount(path.to_str().unwrap());
         child.kill().unwrap();
         child.wait().unwrap();
-        let expected = format!("process {} (sleep) has its working directory there", child.id());
+        let expected = format!("process {} (sh) has its working directory there", child.id());
         assert!(found.contains(&expected), "{found:?}");
         let _socket = std::os::unix::net::UnixListener::bind(path.join("s")).unwrap();
         assert!(of_mount(path.to_str().unwrap()).iter().any(|user| user.contains("has a socket there")));

@@ -12,6 +12,7 @@ use super::caller::{Proved, prove};
 use super::proof::{Side, Transcript};
 use super::*;
 use crate::net::join::{receive_message, send_message};
+use crate::net::own_process;
 use crate::net::tls::{self, Service};
 use crate::net::token::JoinToken;
 
@@ -256,12 +257,15 @@ async fn invited(guest: Guest, ours: &SharedSecret) -> Result<Newcomer, Introduc
 }
 
 async fn guest(refuses: bool) -> Guest {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let free = TcpListener::bind(own_process::any_port()).await.unwrap().local_addr().unwrap();
     Guest { address: free, waiting: Waiting::default(), joined: Arc::default(), refuses }
 }
 
 #[tokio::test]
 async fn an_invited_node_frees_its_port_for_the_join_and_reports_the_result() {
+    if own_process::delegate() {
+        return;
+    }
     let guest = guest(false).await;
     assert_eq!(invited(guest.clone(), &secret()).await.unwrap(), newcomer());
     let refuses = self::guest(true).await;
@@ -272,6 +276,9 @@ async fn an_invited_node_frees_its_port_for_the_join_and_reports_the_result() {
 
 #[tokio::test]
 async fn an_invitation_with_another_secret_is_refused() {
+    if own_process::delegate() {
+        return;
+    }
     let guest = guest(false).await;
     let refused = invited(guest.clone(), &SharedSecret::of([8; BYTES])).await.unwrap_err();
     assert!(matches!(refused, IntroductionError::Refused { .. }), "{refused}");
@@ -280,6 +287,9 @@ async fn an_invitation_with_another_secret_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_listener_always_releases_the_port_for_a_join() {
+    if own_process::delegate() {
+        return;
+    }
     let guest = guest(false).await;
     let (waiting, address) = (guest.waiting.clone(), guest.address);
     let serving = tokio::spawn({
