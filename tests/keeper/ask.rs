@@ -3,7 +3,7 @@
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use pkgctl::host::netlink::route::Route;
 use pkgctl::host::tap::{Hears, Tap};
 use std::os::fd::AsFd;
 
-use super::scene::DEVICE;
+use super::scene::{DEVICE, until};
 
 pub const PORT: u16 = 7;
 /// Timeout of a probe.
@@ -156,31 +156,53 @@ impl ProbeLog {
 /// A thread that probes continuously, in the network namespace of the thread that starts it.
 pub struct Prober {
     stop: mpsc::Sender<()>,
-    thread: thread::JoinHandle<ProbeLog>,
+    thread: thread::JoinHandle<()>,
+    log: Arc<Mutex<ProbeLog>>,
 }
 
 impl Prober {
     pub fn start(way: &'static str, mut ask: Probe) -> Self {
         let (stop, stopped) = mpsc::channel();
+        let log = Arc::new(Mutex::new(ProbeLog { way, probes: Vec::new() }));
+        let shared = Arc::clone(&log);
         let thread = thread::spawn(move || {
-            let mut probes = Vec::new();
             for n in 0.. {
                 let sent = now();
-                probes.push((sent, ask(n)));
+                let answered = ask(n);
+                shared.lock().unwrap().probes.push((sent, answered));
                 // Pause between probes, unless `finish` is called.
                 if stopped.recv_timeout(Duration::from_millis(2)) != Err(mpsc::RecvTimeoutError::Timeout) {
                     break;
                 }
             }
-            ProbeLog { way, probes }
         });
-        Self { stop, thread }
+        Self { stop, thread, log }
     }
 
-    pub fn finish(self) -> ProbeLog {
-        drop(self.stop);
-        self.thread.join().expect("the asker did not panic")
+    /// Waits until a probe has been answered.
+    pub fn await_answer(&self) {
+        let way = self.log.lock().unwrap().way;
+        until(&format!("{way} is answered"), || self.log.lock().unwrap().last_answered().is_some());
     }
+
+    /// Waits for the result of a probe that was sent at `from` or later.
+    pub fn await_probe(&self, from: HolderTime) {
+        until("a probe is sent", || self.log.lock().unwrap().probes.last().is_some_and(|(sent, _)| *sent >= from));
+    }
+
+    /// Stops after one more probe, so that the log reaches the time of this call even if the thread was starved.
+    pub fn finish(self) -> ProbeLog {
+        self.await_probe(now());
+        drop(self.stop);
+        self.thread.join().expect("the asker did not panic");
+        Arc::into_inner(self.log).expect("the thread has ended").into_inner().unwrap()
+    }
+}
+
+/// Waits until one of a series of probes is answered.
+pub fn await_answer(what: &str, probe: &mut Probe) {
+    // The clock gives each probe a new number, so a late reply to an earlier one does not count.
+    until(what, || probe(now().0));
 }
 
 /// CLOCK_BOOTTIME, which all processes of a test share.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -31,7 +31,12 @@ pub const EXE: &str = env!("CARGO_BIN_EXE_pkgctl");
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// How often the voter thread checks its stop flag.
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The default profile's ttl, for tests of the lease deadline.
 pub const TTL: Millis = Millis(1500);
+/// For tests that wait for a lease to run out, or to be renewed, but do not test its deadline.
+pub const MEDIUM_TTL: Millis = Millis(4000);
+/// For all other tests. No stall of a busy machine ends such a lease.
+const LONG_TTL: Millis = Millis(60_000);
 pub const CLUSTER: ClusterId = ClusterId(0x7e57);
 
 /// A keeper process; killed when dropped.
@@ -234,14 +239,15 @@ impl Agent {
 pub struct Log {
     pub index: u64,
     pub addresses: BTreeMap<NodeId, SocketAddr>,
+    pub ttl: Millis,
 }
 
 impl Log {
-    /// Assigns free loopback ports to the nodes.
-    pub fn new() -> Self {
-        let sockets: Vec<UdpSocket> = (0..3).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
-        let address = |(n, s): (usize, &UdpSocket)| (NodeId(n as u64 + 1), s.local_addr().unwrap());
-        Self { index: 0, addresses: sockets.iter().enumerate().map(address).collect() }
+    /// Gives the nodes ports below the ephemeral range, on a loopback address that contains the PID.
+    pub fn new(ttl: Millis) -> Self {
+        let [_, a, b, c] = std::process::id().to_be_bytes();
+        let address = |node: u16| (NodeId(node.into()), (Ipv4Addr::new(127, a, b, c), 10_000 + node).into());
+        Self { index: 0, addresses: (1..=3).map(address).collect(), ttl }
     }
 
     pub fn configuration(&self, node: u64) -> Configuration {
@@ -276,7 +282,7 @@ impl Log {
 
     pub fn register(&mut self, node: u64, nonce: Nonce) -> (SessionId, ToKeeper) {
         let session = SessionId(self.index + 1);
-        (session, self.step(Fact::Registered { session, node: NodeId(node), nonce, ttl: TTL }))
+        (session, self.step(Fact::Registered { session, node: NodeId(node), nonce, ttl: self.ttl }))
     }
 }
 
@@ -295,12 +301,18 @@ pub struct Voter {
     /// When the last renewal that it acked was received, in nanoseconds of CLOCK_BOOTTIME.
     last_acked: Arc<AtomicU64>,
     received: Arc<Mutex<Vec<Message>>>,
+    address: SocketAddr,
+    /// Reports each empty datagram that the thread reads.
+    markers: mpsc::Receiver<()>,
+    ttl: Millis,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Voter {
     pub fn start(log: &Log) -> Self {
-        let socket = UdpSocket::bind(log.addresses[&NodeId(2)]).unwrap();
+        let address = log.addresses[&NodeId(2)];
+        let socket = UdpSocket::bind(address).unwrap();
+        let (marker_read, markers) = mpsc::channel();
         socket.set_read_timeout(Some(VOTER_POLL_INTERVAL)).unwrap();
         let acks = Arc::new(AtomicBool::new(true));
         let (stop, last_acked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -311,6 +323,10 @@ impl Voter {
             let mut buffer = [0; 2048];
             while !stop.load(Ordering::SeqCst) {
                 let Ok((bytes, from)) = socket.recv_from(&mut buffer) else { continue };
+                if bytes == 0 {
+                    let _ = marker_read.send(());
+                    continue;
+                }
                 let received_at = boot_now();
                 let Ok((NodeId(1), message)) = datagram::open(&keys(), CLUSTER, NodeId(2), &buffer[..bytes]) else {
                     continue;
@@ -326,7 +342,7 @@ impl Voter {
                 }
             }
         });
-        Self { acks, stop, last_acked, received, thread: Some(thread) }
+        Self { acks, stop, last_acked, received, address, markers, ttl: log.ttl, thread: Some(thread) }
     }
 
     pub fn stop_acking(&self) {
@@ -339,11 +355,13 @@ impl Voter {
 
     /// When the last promise expires, after which another node could take over.
     pub fn promise_ends(&self) -> BootTime {
-        BootTime(self.last_acked.load(Ordering::SeqCst)) + TTL.duration()
+        BootTime(self.last_acked.load(Ordering::SeqCst)) + self.ttl.duration()
     }
 
-    /// Takes the messages received so far.
+    /// Takes the messages received so far, including those still queued in the socket.
     pub fn received(&self) -> Vec<Message> {
+        UdpSocket::bind("127.0.0.1:0").unwrap().send_to(&[], self.address).unwrap();
+        self.markers.recv_timeout(PATIENCE).expect("the voter reads its socket");
         std::mem::take(&mut self.received.lock().unwrap())
     }
 }
@@ -381,11 +399,19 @@ pub struct Bench {
 
 impl Bench {
     pub fn leased() -> Self {
-        Self::leased_in(|_| {})
+        Self::leased_for(LONG_TTL)
+    }
+
+    pub fn leased_for(ttl: Millis) -> Self {
+        Self::build(ttl, |_| {})
     }
 
     /// Calls `prepare` on the run directory before the keeper starts.
     pub fn leased_in(prepare: impl FnOnce(&Path)) -> Self {
+        Self::build(LONG_TTL, prepare)
+    }
+
+    fn build(ttl: Millis, prepare: impl FnOnce(&Path)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let run_dir = Places::under(Some(dir.path())).run_dir();
         std::fs::create_dir_all(&run_dir).unwrap();
@@ -393,7 +419,7 @@ impl Bench {
         prepare(&run_dir);
         let mut keeper = Keeper::start(dir.path());
         let mut agent = Agent::attach(&mut keeper);
-        let mut log = Log::new();
+        let mut log = Log::new(ttl);
         let voter = Voter::start(&log);
         let session = introduce(&mut agent, &mut log);
         agent.leased(session);

@@ -6,8 +6,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use crate::bench::{Agent, Bench, CLUSTER, Keeper, PATIENCE, TTL, introduce, keys};
 use crate::processes::{await_end, children, eventually, family, freeze, is_alive, leashes, open, thaw, try_open};
@@ -16,7 +14,6 @@ use nix::sys::signal::Signal;
 use pkgctl::engine::lease::Message;
 use pkgctl::engine::{BootTime, NodeId, Nonce};
 use pkgctl::host::clock::boot_now;
-use pkgctl::host::sched::{KEEPER_PRIORITY, prefer_fifo};
 use pkgctl::keeper::protocol::{Exit, FromKeeper, Op, OperationOutcome, Place, Running, RunningKind, ToKeeper};
 use pkgctl::net::datagram;
 use pkgctl::package::{Millis, PackageName};
@@ -35,7 +32,7 @@ fn last_beat(bench: &Bench) -> BootTime {
 #[test]
 fn a_frozen_keepers_program_dies_before_the_promise_expires_and_the_keeper_recovers() {
     scene(|_| {
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(TTL);
         let place = b.place("program", 100);
         let Some(pid) = b.start(&place, BEATS, "frozen keeper") else { return };
         let program = open(pid);
@@ -83,7 +80,7 @@ fn a_frozen_keepers_program_dies_before_the_promise_expires_and_the_keeper_recov
 #[test]
 fn losing_the_majority_kills_the_program() {
     scene(|_| {
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(TTL);
         let place = b.place("program", 100);
         let Some(pid) = b.start(&place, BEATS, "no majority") else { return };
         let program = open(pid);
@@ -113,8 +110,9 @@ fn a_keeper_whose_socket_is_removed_keeps_its_agent_and_is_found_by_the_next() {
         assert!(path.exists());
 
         // The keeper does not replace another process's socket.
-        std::fs::remove_file(&path).unwrap();
-        let other = UnixListener::bind(&path).unwrap();
+        // The rename leaves no moment at which the keeper could recreate its own.
+        let other = UnixListener::bind(path.with_extension("new")).unwrap();
+        std::fs::rename(path.with_extension("new"), &path).unwrap();
         let text = b.agent.wait_for(noted);
         assert!(text.contains("another process is listening on the socket"), "{text}");
         drop(other);
@@ -268,7 +266,7 @@ fn programs_die_with_the_keeper_and_its_successor_resumes_no_session() {
 
 /// Replays the log from the beginning to a restarted keeper.
 fn replayed(b: &mut Bench, old_nonce: pkgctl::engine::Nonce) -> crate::bench::Log {
-    let mut log = crate::bench::Log { index: 0, addresses: b.log.addresses.clone() };
+    let mut log = crate::bench::Log { index: 0, addresses: b.log.addresses.clone(), ttl: b.log.ttl };
     let steps = [log.lease_set(), log.voter_up(1, old_nonce), log.register(1, old_nonce).1];
     steps.iter().for_each(|step| b.agent.send(step));
     let up = log.voter_up(1, b.agent.welcome.nonce);
@@ -371,7 +369,7 @@ fn sigterm_with_an_agent_waits_for_the_agent() {
 #[test]
 fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
     scene(|_| {
-        let mut log = crate::bench::Log::new();
+        let mut log = crate::bench::Log::new(TTL);
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let mut keepers: Vec<_> = dirs.iter().map(|dir| Keeper::start(dir.path())).collect();
         let mut agents: Vec<_> = keepers.iter_mut().map(Agent::attach).collect();
@@ -408,8 +406,8 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         steps.push(log.voter_up(3, agent.welcome.nonce));
         steps.iter().for_each(|step| agent.send(step));
         agents[1].send(steps.last().unwrap());
-        freeze(keepers[0].pid());
         let frozen_at = boot_now();
+        freeze(keepers[0].pid());
         agents[1]
             .wait_for(|frame| matches!(frame, FromKeeper::Silent { session: s, .. } if *s == session).then_some(()));
         agents[1].send(&ToKeeper::Collect { session, ttl: TTL, voters: vec![NodeId(1), NodeId(2), NodeId(3)] });
@@ -433,11 +431,11 @@ fn an_unresponsive_agent_loses_the_lease_and_gets_a_new_one_after_recovery() {
     scene(|_| {
         let dir = tempfile::tempdir().unwrap();
         let mut command = std::process::Command::new(crate::bench::EXE);
-        command.arg("keeper").arg("--root").arg(dir.path()).args(["--agent-grace", "300ms"]);
+        command.arg("keeper").arg("--root").arg(dir.path()).args(["--agent-grace", "3s"]);
         let child = command.stderr(std::process::Stdio::null()).spawn().unwrap();
         let mut keeper = Keeper { child, places: pkgctl::config::Places::under(Some(dir.path())) };
         let mut agent = Agent::attach(&mut keeper);
-        let mut log = crate::bench::Log::new();
+        let mut log = crate::bench::Log::new(TTL);
         let voter = crate::bench::Voter::start(&log);
         agent.send(&ToKeeper::Alive);
         let session = introduce(&mut agent, &mut log);
@@ -454,30 +452,16 @@ fn an_unresponsive_agent_loses_the_lease_and_gets_a_new_one_after_recovery() {
 /// The number of simultaneous starts.
 const CROWD: u32 = 300;
 
-/// Pings the keeper as node 3 while `asks` is set, and returns the longest round trip.
-fn longest_answer(socket: &UdpSocket, keeper: SocketAddr, asks: &AtomicBool) -> Duration {
-    // Otherwise this would measure the test thread's own scheduling delay.
-    let _ = prefer_fifo(KEEPER_PRIORITY);
-    let mut longest = Duration::ZERO;
-    for nonce in (1..).take_while(|_| asks.load(Ordering::SeqCst)) {
-        let question = Message::Ping { nonce: Nonce(nonce) };
-        let asked = boot_now();
-        socket.send_to(&datagram::seal(&keys(), CLUSTER, NodeId(3), NodeId(1), &question), keeper).unwrap();
-        socket.recv(&mut [0; 2048]).expect("an answer");
-        longest = longest.max(boot_now() - asked);
-        // Without a pause, the pings themselves would load the keeper.
-        std::thread::park_timeout(Duration::from_millis(2));
-    }
-    longest
-}
-
-/// Stops the pings when dropped, even if the test fails.
-struct Asking<'a>(&'a AtomicBool);
-
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::SeqCst);
-    }
+/// Pings the keeper as node 3, and waits for the answer to that ping.
+fn ping(socket: &UdpSocket, keeper: SocketAddr, nonce: Nonce) {
+    socket.send_to(&datagram::seal(&keys(), CLUSTER, NodeId(3), NodeId(1), &Message::Ping { nonce }), keeper).unwrap();
+    let mut buffer = [0; 2048];
+    // The keeper's renewals arrive on the same socket.
+    eventually("an answer", || {
+        let bytes = socket.recv(&mut buffer).expect("a datagram");
+        let (_, message) = datagram::open(&keys(), CLUSTER, NodeId(3), &buffer[..bytes]).unwrap();
+        matches!(message, Message::Pong { nonce: answered, .. } if answered == nonce).then_some(())
+    });
 }
 
 #[test]
@@ -488,27 +472,27 @@ fn other_keepers_are_answered_while_hundreds_of_programs_are_started_at_once() {
         let Some(_) = b.start(&first, "sleep 1000", "crowd") else { return };
         let socket = UdpSocket::bind(b.log.addresses[&NodeId(3)]).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let (keeper, asks) = (b.log.addresses[&NodeId(1)], AtomicBool::new(true));
-        std::thread::scope(|threads| {
-            let prober = threads.spawn(|| longest_answer(&socket, keeper, &asks));
-            let asking = Asking(&asks);
-            let begun = boot_now();
-            let program = b.script("sleep 1000");
-            let start = |n| {
-                let place = Place { package: PackageName::new(format!("p{n}")).unwrap(), ..first.clone() };
-                Op::StartProgram { place, program: program.clone() }
-            };
-            let ids: Vec<u64> = (0..CROWD).map(start).map(|op| b.agent.op(op)).collect();
-            for id in ids {
-                let outcome = b.agent.outcome(id);
-                assert!(matches!(outcome, OperationOutcome::Started { .. }), "{outcome:?}");
-            }
-            let took = boot_now() - begun;
-            drop(asking);
-            let longest = prober.join().unwrap();
-            println!("{CROWD} programs started within {took:?}, the longest answer took {longest:?}");
-            assert!(longest < took / 25, "{longest:?} of {took:?}: answers wait for starts");
-        });
+        let keeper = b.log.addresses[&NodeId(1)];
+        // No start can finish while the fork server is frozen, so an answer proves that it did not wait for one.
+        let server = children(b.keeper.pid())[0];
+        freeze(server);
+        let program = b.script("sleep 1000");
+        let start = |n| {
+            let place = Place { package: PackageName::new(format!("p{n}")).unwrap(), ..first.clone() };
+            Op::StartProgram { place, program: program.clone() }
+        };
+        let ids: Vec<u64> = (0..CROWD).map(start).map(|op| b.agent.op(op)).collect();
+        assert_eq!(b.agent.ask(Op::Announce), OperationOutcome::Ok, "the keeper has read every request");
+        ping(&socket, keeper, Nonce(0));
+        let finished = b.agent.received().iter().find(|frame| matches!(frame, FromKeeper::Done { .. }));
+        assert!(finished.is_none(), "{finished:?}");
+
+        thaw(server);
+        for id in ids {
+            ping(&socket, keeper, Nonce(id));
+            let outcome = b.agent.outcome(id);
+            assert!(matches!(outcome, OperationOutcome::Started { .. }), "{outcome:?}");
+        }
     });
 }
 

@@ -8,7 +8,7 @@ use pkgctl::host::netlink::subnet::{Subnet, SubnetRoute};
 use pkgctl::keeper::protocol::FromKeeper;
 
 use super::{ask, has, on_device, start, stop};
-use crate::bench::Bench;
+use crate::bench::{Bench, MEDIUM_TTL};
 use crate::scene::{DEVICE, add_address, delete_address, scene, set_up, until};
 
 const OWN: [(&str, u8); 2] = [("10.0.0.1", 24), ("fd00::1", 64)];
@@ -52,7 +52,7 @@ fn put_back(b: &mut Bench, address: &str) {
 fn removing_an_address_preserves_the_others_in_any_order() {
     scene(|_| {
         promote(false);
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(MEDIUM_TTL);
         let (own, own_prefix) = OWN[0];
         // The node's own address is added last, as with DHCP. Packages may use different prefix lengths.
         for (one_prefix, two_prefix) in [(24, 24), (25, 24), (24, 25)] {
@@ -176,16 +176,9 @@ fn a_flushed_address_is_restored_and_keeps_its_connections() {
         put_back(&mut b, ONE[0].0);
         put_back(&mut b, ONE[1].0);
         assert!(has(ONE[0].0) && has(ONE[1].0));
-        let answers = scene.on_client(move || {
-            let mut tries = 0;
-            connections.each_mut().map(|ask| {
-                (0..50).any(|_| {
-                    tries += 1;
-                    ask(tries)
-                })
-            })
-        });
-        assert_eq!(answers, [true, true], "the connections go on");
+        for connection in &mut connections {
+            ask::await_answer("the connection goes on", connection);
+        }
         for place in &places {
             stop(&mut b, place);
         }

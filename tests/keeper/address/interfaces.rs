@@ -7,7 +7,7 @@ use pkgctl::host::tap::Mac;
 use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome, Place};
 
 use super::{ask, has, on_device, start};
-use crate::bench::Bench;
+use crate::bench::{Bench, MEDIUM_TTL};
 use crate::scene::{
     BRIDGE, DEVICE, Scene, add_bridge, make_port, neighbour, remove_link, scene, set_mac, set_neighbour, set_up, until,
 };
@@ -128,7 +128,7 @@ fn addresses_start_on_an_interface_that_is_down_and_answer_once_it_is_up() {
 #[test]
 fn addresses_are_restored_on_a_recreated_interface() {
     scene(|scene| {
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(MEDIUM_TTL);
         let places = both_up(&mut b);
         remove_link(DEVICE);
         await_interface(&mut b, Some("does not exist"));

@@ -92,15 +92,14 @@ fn assert_silent_from(asked: &[ProbeLog], from: HolderTime) {
 #[test]
 fn a_frozen_owners_address_and_program_stop_before_the_promise_expires() {
     scene(|scene| {
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(bench::TTL);
         let (address, program) = (b.place("ip", 100), b.place("program", 100));
         assert_eq!(b.agent.ask(Op::StartIp { place: address.clone(), ip: ip() }), OperationOutcome::Ok);
         let Some(pid) = b.start(&program, "sleep 1000", "frozen owner") else { return };
         ask::serve(vip());
         let began = ask::now();
         let probers = probers(scene);
-        // Let the probes succeed for a while.
-        eventually("half a second", || (ask::now().since(began) > Duration::from_millis(500)).then_some(()));
+        probers.iter().for_each(Prober::await_answer);
 
         let process = open(pid);
         let server = children(b.keeper.pid())[0];
@@ -113,6 +112,9 @@ fn a_frozen_owners_address_and_program_stop_before_the_promise_expires() {
         eventually("the promise's end and a while", || {
             (ask::now() > promise + Duration::from_millis(300)).then_some(())
         });
+        for prober in &probers {
+            prober.await_probe(promise);
+        }
         b.voter.stop_acking();
         thaw(b.keeper.pid());
         println!("{}", await_lapse(&mut b, &address));
@@ -132,7 +134,7 @@ fn a_frozen_owners_address_and_program_stop_before_the_promise_expires() {
 #[test]
 fn an_address_survives_an_agent_restart_and_is_removed_on_shutdown() {
     scene(|scene| {
-        let mut b = Bench::leased();
+        let mut b = Bench::leased_for(bench::MEDIUM_TTL);
         let place = b.place("ip", 100);
         assert_eq!(b.agent.ask(Op::SetIp { place: place.clone(), ip: ip(), vacated: false }), OperationOutcome::Ok);
         assert!(is_here(), "what comes next may bind to it");
@@ -143,7 +145,7 @@ fn an_address_survives_an_agent_restart_and_is_removed_on_shutdown() {
         b.agent = bench::Agent::attach(&mut b.keeper);
         assert_eq!(b.agent.welcome.running.len(), 1);
         assert_eq!(b.agent.ask(Op::StartIp { place, ip: ip() }), OperationOutcome::Ok, "it is found");
-        eventually("two ttl", || (ask::now().since(began) > 2 * bench::TTL.duration()).then_some(()));
+        eventually("two ttl", || (ask::now().since(began) > 2 * bench::MEDIUM_TTL.duration()).then_some(()));
         let ended = ask::now();
         let asked = prober.finish();
         let lost = asked.sent(began, ended) - asked.answered(began, ended);

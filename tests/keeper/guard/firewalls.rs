@@ -11,9 +11,11 @@ use pkgctl::package::Millis;
 use super::keeper::Keeper;
 use super::nft_command::{block_list, programs, run, run_at_boot};
 use super::{
-    END, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, serving_keeper, sleep_ms, sleep_until, tables,
+    END, LONG_TTL_MS, TTL_MS, VIP4, VIP6, assert_silence, guarding, ip, node_has, serving_keeper, sleep_ms,
+    sleep_until, tables,
 };
 use crate::ask::{self, Prober, now};
+use crate::bench::PATIENCE;
 use crate::scene::{DEVICE, Scene, scene, until};
 
 /// More packages than fitted in one netlink message in 0.1.0.
@@ -37,17 +39,17 @@ fn keeper_of_many(run: &std::path::Path, count: u32) -> Keeper {
     keeper
 }
 
-/// Probes all addresses simultaneously and counts those that reply.
-fn answering(scene: &Scene, count: u32) -> usize {
+/// Probes all addresses simultaneously and counts those that reply, until all have or none has for `wait`.
+fn answering(scene: &Scene, count: u32, wait: Duration) -> usize {
     scene.on_client(move || {
         let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-        socket.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
+        socket.set_read_timeout(Some(wait)).expect("a timeout");
         for n in 0..count {
             socket.send_to(&n.to_be_bytes(), (address(n), ask::PORT)).expect("the link takes it");
         }
         let mut answer = [0; 4];
         let answers = std::iter::from_fn(|| socket.recv_from(&mut answer).ok().map(|_| u32::from_be_bytes(answer)));
-        answers.collect::<std::collections::BTreeSet<_>>().len()
+        answers.take(count as usize).collect::<std::collections::BTreeSet<_>>().len()
     })
 }
 
@@ -57,17 +59,18 @@ fn the_guard_of_many_packages_is_restored_after_a_flush() {
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = keeper_of_many(run_dir.path(), MANY);
         let all = usize::try_from(MANY).expect("a count");
-        until("every address answers", || answering(scene, MANY) == all);
+        let briefly = Duration::from_millis(300);
+        until("every address answers", || answering(scene, MANY, briefly) == all);
         Nft::open().expect("nftables").commit(&pkgctl::host::netlink::nft::Shape::default().build()).expect("flushed");
         let note = keeper.expect("floating addresses were changed");
         println!("{note}");
-        assert!(answering(scene, MANY) == all, "all are open again");
+        assert!(answering(scene, MANY, PATIENCE) == all, "all are open again");
         assert_eq!(keeper.count("lapsed"), 0);
 
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
         sleep_until(t + Duration::from_millis(100));
         assert!(node_has("10.0.0.10"), "the addresses themselves are still there");
-        assert_eq!(answering(scene, MANY), 0, "and let nobody in after the lease");
+        assert_eq!(answering(scene, MANY, briefly), 0, "and let nobody in after the lease");
     });
 }
 
@@ -94,7 +97,7 @@ fn a_saved_ruleset_loads_before_interfaces_exist() {
     scene(|_| {
         let Some(programs) = programs() else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
-        let _keeper = serving_keeper(run_dir.path());
+        let _keeper = serving_keeper(run_dir.path(), LONG_TTL_MS);
         for lists in &programs {
             for words in [&["list", "ruleset"][..], &["-a", "list", "ruleset"], &["-s", "list", "ruleset"]] {
                 let printed = run(lists, words, "").expect("it lists");
@@ -116,19 +119,12 @@ fn a_firewall_reload_preserves_connections_and_the_guard() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run_dir.path());
+        let mut keeper = serving_keeper(run_dir.path(), TTL_MS);
         // Reload rulesets both with and without a saved copy of the guard.
         let saved = run(&nft, &["list", "ruleset"], "").expect("it lists");
         let own = "table inet filter { chain input { type filter hook input priority 0; policy accept; }; }\n";
         let mut connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
-        let mut asked = 0;
-        let mut goes_on = || {
-            let yes = (0..100).any(|_| {
-                asked += 1;
-                connection(asked)
-            });
-            assert!(yes, "the connection goes on");
-        };
+        let mut goes_on = || ask::await_answer("the connection goes on", &mut connection);
         goes_on();
         for rules in [own.to_owned(), format!("{own}{saved}"), saved] {
             run(&nft, &["-f", "-"], &format!("flush ruleset\n{rules}")).expect("it loads");
@@ -150,7 +146,7 @@ fn a_stale_copy_of_the_guard_is_removed() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run_dir.path());
+        let mut keeper = serving_keeper(run_dir.path(), LONG_TTL_MS);
         let saved = run(&nft, &["list", "ruleset"], "").expect("it lists");
         for address in [VIP4, VIP6] {
             keeper.order(&format!("down testpkg1 {address}"));
@@ -206,7 +202,7 @@ fn the_ruleset_of_an_earlier_version_is_removed() {
         keeper.order("clean");
         keeper.expect("cleaned");
         assert_eq!(tables(), []);
-        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.order(&format!("lease {LONG_TTL_MS}"));
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         assert!(scene.on_client(|| ask::by_udp_patiently(ip(VIP4))(1)));
@@ -231,12 +227,12 @@ fn forwarded_traffic_stops_when_the_lease_expires() {
         let mut keeper = Keeper::start(run_dir.path());
         keeper.order(&format!("lease {TTL_MS}"));
         keeper.up("testpkg1", VIP4);
+        let began = now();
         let prober = scene.on_client(|| {
             ask::serve(ip("10.0.0.9"));
             Prober::start("passed on", ask::by_udp(ip(VIP4)))
         });
-        let began = now();
-        sleep_ms(500);
+        prober.await_answer();
         let frozen = keeper.freeze();
         let t = frozen + lease_length(Millis(TTL_MS));
         sleep_until(t + Duration::from_millis(300));
@@ -248,26 +244,26 @@ fn forwarded_traffic_stops_when_the_lease_expires() {
 
 #[test]
 fn loading_a_large_unrelated_set_causes_no_outage_or_warning() {
-    if !nix::unistd::geteuid().is_root() {
-        return test_support::skip!("only root can enlarge nft's socket buffer for so many elements");
-    }
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run_dir.path());
-        let rules = block_list(50_000);
+        // The load holds nftables' lock for a second or more, which delays renewals. That exceeds the default slice of
+        // 600 ms, and then the guard rightly blocks the address (docs/reference/guarantees.md).
+        let mut keeper = serving_keeper(run_dir.path(), LONG_TTL_MS);
+        // Only the host's root can enlarge nft's socket buffer for so many elements in one transaction.
+        let users = std::fs::read_to_string("/proc/self/uid_map").expect("the user namespace's map");
+        let size = if users.contains(&u32::MAX.to_string()) { 50_000 } else { 5000 };
+        let batches: Vec<_> = (0..50_000 / size).map(|n| block_list(n * size..(n + 1) * size)).collect();
         let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp_patiently(ip(VIP4))));
         for _ in 0..3 {
-            run(&nft, &["-f", "-"], &rules).expect("it loads");
+            for rules in &batches {
+                run(&nft, &["-f", "-"], rules).expect("it loads");
+            }
             run(&nft, &["delete", "table", "inet", "blocklist"], "").expect("it goes");
         }
         // The worker handles pending events before the next order.
         keeper.up("testpkg2", "10.0.0.101");
         let asked = prober.finish();
-        if keeper.count("is now unblocked") > 0 {
-            test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
-            return;
-        }
         assert_eq!(keeper.seen("note"), [""; 0]);
         assert_eq!(keeper.count("lapsed"), 0);
         assert_eq!(asked.answered(super::HolderTime(0), END), asked.probes.len(), "nothing was shut");
@@ -279,7 +275,7 @@ fn missed_netlink_events_do_not_remove_addresses() {
     scene(|scene| {
         let run_dir = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run_dir.path());
-        keeper.order(&format!("until {TTL_MS} 600000"));
+        keeper.order(&format!("until {LONG_TTL_MS} 600000"));
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         // Overflow the netlink subscription while the keeper is frozen.
@@ -298,7 +294,7 @@ fn modified_guard_rules_are_restored() {
     scene(|scene| {
         let Some(nft) = programs().and_then(|all| all.last().cloned()) else { return };
         let run_dir = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run_dir.path());
+        let mut keeper = serving_keeper(run_dir.path(), LONG_TTL_MS);
         for damage in [
             "flush chain inet pkgctl prerouting",
             "flush set inet pkgctl guarded4",
@@ -328,9 +324,10 @@ fn without_the_arp_family_the_addresses_own_interface_is_still_blocked() {
         let asks = || scene.on_client(|| ask::by_neighbour_on(DEVICE, ip(VIP4))(1));
         assert!(!asks(), "it is shut");
         nft.commit(&element::permit(Duration::from_mins(1))).expect("a permit");
-        nft.commit(&element::grant(Duration::from_secs(2))).expect("granted");
+        nft.commit(&element::grant(Duration::from_mins(1))).expect("granted");
         until("it is open", asks);
-        sleep_ms(2100);
+        nft.commit(&element::renew(Duration::from_millis(100))).expect("shortened");
+        sleep_ms(200);
         assert!(!asks(), "and shut again");
     });
 }

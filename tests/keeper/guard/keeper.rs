@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -127,6 +128,13 @@ pub fn place(package: &str, resource: &str) -> Place {
     }
 }
 
+/// How far `advance` orders have moved the child's clock ahead of the kernel's.
+static ADVANCED_MS: AtomicU64 = AtomicU64::new(0);
+
+fn child_now() -> HolderTime {
+    now() + Duration::from_millis(ADVANCED_MS.load(Ordering::SeqCst))
+}
+
 /// How the lease is simulated.
 #[derive(Clone, Copy)]
 enum Feed {
@@ -140,7 +148,7 @@ enum Feed {
 pub fn child() {
     let Some(run) = std::env::var_os(CHILD) else { return };
     let setup = Setup {
-        clock: Clock::reading(now),
+        clock: Clock::reading(child_now),
         record: Path::new(&run).join("addresses.json"),
         on_thread: Arc::new(|_| {}),
     };
@@ -166,12 +174,12 @@ pub fn child() {
 
 fn renew(worker: &IpWorker, feed: Feed) -> Feed {
     match feed {
-        Feed::Renewed(_, until) if now() >= until => {
+        Feed::Renewed(_, until) if child_now() >= until => {
             worker.order(Order::SetLease(None)).expect("taken");
             Feed::None
         }
         Feed::Renewed(ttl, _) => {
-            let until = now() + lease_length(ttl);
+            let until = child_now() + lease_length(ttl);
             worker.order(Order::SetLease(Some(Lease { until, ttl }))).expect("taken");
             Feed::Renewed(ttl, until)
         }
@@ -187,10 +195,14 @@ fn obey(worker: &IpWorker, line: &str, feed: Feed) -> Feed {
             return renew(worker, Feed::Renewed(ttl, HolderTime(u64::MAX)));
         }
         ["until", ttl_ms, from_now_ms] => {
-            let until = now() + Millis(from_now_ms.parse().expect("a time")).duration();
+            let until = child_now() + Millis(from_now_ms.parse().expect("a time")).duration();
             let lease = Lease { until, ttl: Millis(ttl_ms.parse().expect("a ttl")) };
             worker.order(Order::SetLease(Some(lease))).expect("taken");
             return Feed::Fixed;
+        }
+        ["advance", ms] => {
+            ADVANCED_MS.fetch_add(ms.parse().expect("a time"), Ordering::SeqCst);
+            return feed;
         }
         ["none"] => {
             worker.order(Order::SetLease(None)).expect("taken");

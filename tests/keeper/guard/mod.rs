@@ -20,24 +20,28 @@ use netlink_packet_netfilter::NetfilterProtoFamily;
 use pkgctl::engine::HolderTime;
 use pkgctl::engine::profile::lease_length;
 use pkgctl::engine::time::BootTime;
-use pkgctl::host::netlink::nft::{Nft, Path, Seat, Shape, element};
+use pkgctl::host::netlink::nft::{Nft, Path, RulesetWatch, Seat, Shape, element};
 use pkgctl::host::netlink::route::{Address, Route};
 use pkgctl::host::tap::{Hears, Mac, Tap};
 use pkgctl::host::timed::TimedSocket;
+use pkgctl::keeper::guard::Pace;
 use pkgctl::package::Millis;
 
 const VIP4: &str = "10.0.0.100";
 const VIP6: &str = "fd00::100";
-const TTL_MS: u64 = 1500;
+/// For tests that wait for the lease or its element to expire.
+const TTL_MS: u64 = 4000;
+/// For all other tests. Its slice of 12 s outlasts any stall of a busy machine.
+const LONG_TTL_MS: u64 = 30_000;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
 }
 
 /// A keeper with a lease and both addresses, each with an echo server.
-fn serving_keeper(run: &std::path::Path) -> Keeper {
+fn serving_keeper(run: &std::path::Path, ttl_ms: u64) -> Keeper {
     let mut keeper = Keeper::start(run);
-    keeper.order(&format!("lease {TTL_MS}"));
+    keeper.order(&format!("lease {ttl_ms}"));
     for address in [VIP4, VIP6] {
         keeper.up("testpkg1", address);
         ask::serve(ip(address));
@@ -126,14 +130,17 @@ fn keeper_process() {
 fn everything_stops_at_the_deadline_when_the_renewer_is_stopped() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), TTL_MS);
         let began = now();
         let probers = start_all_probers(scene);
-        sleep_ms(500);
+        probers.iter().for_each(Prober::await_answer);
         let frozen = keeper.freeze();
         // An upper bound on the expiry of its lease and elements.
         let t = frozen + lease_length(Millis(TTL_MS));
         sleep_until(t + Duration::from_millis(400));
+        for prober in &probers {
+            prober.await_probe(t);
+        }
         let thawed = now();
         keeper.thaw();
         keeper.expect("lapsed testpkg1/10.0.0.100");
@@ -158,14 +165,15 @@ fn without_acks_an_address_answers_nearly_to_the_end_and_never_past_it() {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
         let before = now();
-        keeper.order(&format!("until {TTL_MS} 1400"));
+        keeper.order(&format!("until {TTL_MS} 3900"));
         keeper.up("testpkg1", VIP4);
         let after = now();
         ask::serve(ip(VIP4));
         let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp(ip(VIP4))));
+        prober.await_answer();
         let lapsed = keeper.expect("lapsed testpkg1/10.0.0.100");
-        // T is 1400 ms after some instant between the two readings.
-        let (earliest, latest) = [before, after].map(|at| at + Duration::from_millis(1400)).into();
+        // T is 3900 ms after some instant between the two readings.
+        let (earliest, latest) = [before, after].map(|at| at + Duration::from_millis(3900)).into();
         sleep_until(latest + Duration::from_millis(200));
         let asked = prober.finish();
         println!("last answer {:?} before T", latest.since(asked.last_answered().expect("answers")));
@@ -184,23 +192,22 @@ fn a_thawed_renewer_with_a_valid_lease_replaces_its_expired_element() {
         keeper.order(&format!("until {TTL_MS} 600000"));
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
-        let connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
+        let mut connection = scene.on_client(|| ask::by_established_tcp(ip(VIP4)));
         let prober = scene.on_client(|| Prober::start("udp4", ask::by_udp(ip(VIP4))));
-        sleep_ms(100);
+        prober.await_answer();
         let frozen = keeper.freeze();
         // One slice after its last renewal the element has run out, kernel lateness included.
         let over = frozen + Duration::from_millis(TTL_MS * 4 / 10 + 25);
         sleep_until(over + Duration::from_millis(50));
-        let before = now();
+        // Finish first, because a probe could be stamped before the thaw and sent after it.
+        let asked = prober.finish();
         keeper.thaw();
         let note = keeper.expect("is now unblocked, and its connections were preserved");
         // A freeze during a transaction looks like a slow transaction.
         assert!(note.contains("did not run") || note.contains("renewal"), "{note}");
         until("it answers again", || scene.on_client(|| ask::by_udp(ip(VIP4))(1)));
-        assert!((1..1000).any(connection), "the connection from before goes on");
-        let asked = [prober.finish()];
-        assert_eq!(asked[0].answered(over, before), 0, "of {}", asked[0].sent(over, before));
-        assert!(asked[0].sent(over, before) > 0);
+        ask::await_answer("the connection from before goes on", &mut connection);
+        assert_silence(&[asked], over);
         assert_eq!(keeper.count("lapsed"), 0);
     });
 }
@@ -217,8 +224,8 @@ fn a_renewal_of_an_element_that_has_run_out_is_refused() {
         sleep_ms(60);
         assert!(nft.commit(&element::grant(length)).expect_err("the permit ran out").is_absent());
         nft.commit(&element::clear_permit()).expect("cleared");
-        nft.commit(&element::permit(Duration::from_secs(5))).expect("a permit");
-        nft.commit(&element::grant(length)).expect("granted");
+        nft.commit(&element::permit(Duration::from_mins(1))).expect("a permit");
+        nft.commit(&element::grant(Duration::from_mins(1))).expect("granted");
         assert!(nft.commit(&element::grant(length)).is_err(), "a permit serves once");
 
         nft.commit(&element::renew(length)).expect("renewed in time");
@@ -269,17 +276,20 @@ fn nothing_is_lost_while_renewing() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
-        keeper.order("lease 400");
+        keeper.order(&format!("lease {LONG_TTL_MS}"));
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         let asked = scene.on_client(|| Prober::start("udp4", ask::by_udp_patiently(ip(VIP4))));
-        // About fifty renewals.
-        sleep_ms(1500);
-        let asked = asked.finish();
-        if keeper.count("is now unblocked") > 0 {
-            test_support::skip!("this machine stalled for a whole slice, which ends an element rightly");
-            return;
+        // Advancing the keeper's clock causes renewals without a slice so short that a stall would end it.
+        let every = Pace::of(Millis(LONG_TTL_MS)).every;
+        let mut renewals = RulesetWatch::open(&[]).expect("a watch");
+        for _ in 0..50 {
+            keeper.order(&format!("advance {}", every.as_millis()));
+            until("the element is renewed", || renewals.touched().expect("events"));
+            asked.await_probe(now());
         }
+        let asked = asked.finish();
+        assert_eq!(keeper.seen("is now unblocked"), [""; 0]);
         let lost = asked.probes.len() - asked.answered(HolderTime(0), END);
         println!("{} datagrams, {lost} lost", asked.probes.len());
         assert_eq!(lost, 0);
@@ -323,7 +333,7 @@ fn an_address_in_use_elsewhere_fails_the_start_and_names_the_holder() {
         });
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
-        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.order(&format!("lease {LONG_TTL_MS}"));
         for address in [VIP4, VIP6] {
             keeper.order(&format!("up testpkg1 {address}"));
             let failed = keeper.expect(&format!("failed up testpkg1/{address}"));
@@ -338,7 +348,7 @@ fn an_address_in_use_elsewhere_fails_the_start_and_names_the_holder() {
 fn a_flushed_ruleset_is_restored_and_guards_again() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), TTL_MS);
         let guarded_by = tables().len();
         assert!(guarded_by >= 2, "netdev and inet, and arp where the kernel has it");
         for _ in 0..3 {
@@ -361,7 +371,7 @@ fn a_flushed_ruleset_is_restored_and_guards_again() {
 fn a_planned_stop_resets_connections_and_leaves_nothing() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), LONG_TTL_MS);
         // A dual-stack listener, as most servers use. Its IPv4 connections are IPv6 sockets.
         let both = TcpListener::bind("[::]:0").expect("a port");
         let port = both.local_addr().expect("its number").port();
@@ -399,7 +409,7 @@ fn a_planned_stop_resets_connections_and_leaves_nothing() {
 fn stopping_one_address_does_not_affect_the_others() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), LONG_TTL_MS);
         keeper.up("testpkg2", "10.0.0.101");
         ask::serve(ip("10.0.0.101"));
         keeper.order(&format!("down testpkg1 {VIP4}"));
@@ -429,7 +439,7 @@ fn a_take_over_updates_the_neighbours_caches() {
         });
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
-        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.order(&format!("lease {LONG_TTL_MS}"));
         for address in [VIP4, VIP6] {
             keeper.up("testpkg1", address);
             assert_eq!(scene.on_client(move || crate::scene::neighbour(ip(address))), Some(mac_here()), "{address}");
@@ -450,7 +460,7 @@ fn cleanup_removes_everything_that_a_killed_keeper_left() {
         let run = tempfile::tempdir().expect("a run directory");
         for lose_record in [false, true] {
             let mut keeper = Keeper::start(run.path());
-            keeper.order(&format!("lease {TTL_MS}"));
+            keeper.order(&format!("lease {LONG_TTL_MS}"));
             for address in [VIP4, VIP6] {
                 keeper.up("testpkg1", address);
             }
@@ -476,13 +486,13 @@ fn a_second_keeper_leaves_a_running_keepers_addresses_alone() {
     scene(|_| {
         let runs = [(); 2].map(|()| tempfile::tempdir().expect("a run directory"));
         let mut first = Keeper::start(runs[0].path());
-        first.order(&format!("lease {TTL_MS}"));
+        first.order(&format!("lease {LONG_TTL_MS}"));
         first.up("testpkg1", VIP4);
         let rules = tables();
         let mut second = Keeper::start(runs[1].path());
         second.order("clean");
         second.expect("cleaned");
-        second.order(&format!("lease {TTL_MS}"));
+        second.order(&format!("lease {LONG_TTL_MS}"));
         second.order("up other 10.0.0.101");
         let refused = second.expect("failed up other/10.0.0.101");
         assert!(refused.contains("another pkgctl on this machine already guards addresses"), "{refused}");
@@ -498,7 +508,7 @@ fn a_second_keeper_leaves_a_running_keepers_addresses_alone() {
 fn a_lost_lease_blocks_every_address_immediately() {
     scene(|scene| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), LONG_TTL_MS);
         keeper.order("none");
         keeper.expect("lapsed testpkg1/10.0.0.100");
         keeper.expect("lapsed testpkg1/fd00::100");
@@ -540,7 +550,7 @@ fn a_renamed_interface_stays_guarded() {
 fn a_repeatedly_deleted_address_is_eventually_abandoned() {
     scene(|_| {
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = serving_keeper(run.path());
+        let mut keeper = serving_keeper(run.path(), LONG_TTL_MS);
         for _ in 0..20 {
             crate::scene::delete_address(ip(VIP4), 32);
             keeper.expect("note restored 10.0.0.100 on eth0 after another process deleted it");
@@ -557,7 +567,7 @@ fn a_failed_start_explains_the_cause() {
     scene(|_| {
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
-        keeper.order(&format!("lease {TTL_MS}"));
+        keeper.order(&format!("lease {LONG_TTL_MS}"));
         let mut fails = |order: &str, with: &str| {
             keeper.order(order);
             let failed = keeper.expect("failed up testpkg1/10.0.0.100");
@@ -590,7 +600,7 @@ fn measure(addresses: u32, watched: bool) {
     let mut nft = Nft::open().expect("nftables");
     let all = (1..=addresses).map(|n| IpAddr::from(Ipv4Addr::from_bits(0x0a01_0000 + n)));
     let shape = guarding(all, Path::Leased);
-    let _watch = watched.then(|| pkgctl::host::netlink::nft::RulesetWatch::open(&[nft.port()]).expect("a watch"));
+    let _watch = watched.then(|| RulesetWatch::open(&[nft.port()]).expect("a watch"));
     let length = Duration::from_secs(5);
     let began = now();
     nft.commit(&shape.build()).expect("the guard");

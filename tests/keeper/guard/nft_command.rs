@@ -2,6 +2,7 @@
 //! versions of the program, separated by colons.
 
 use std::io::Write;
+use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::thread;
 
@@ -45,9 +46,9 @@ pub fn run_at_boot(nft: &str, words: &[&str], input: &str) -> Result<String, Str
     })
 }
 
-/// An unrelated table with a block list of the given size.
-pub fn block_list(addresses: u32) -> String {
-    let all: Vec<String> = (0..addresses).map(|n| std::net::Ipv4Addr::from_bits(0x6440_0000 + n).to_string()).collect();
+/// An unrelated table with a block list of the addresses with these numbers.
+pub fn block_list(addresses: Range<u32>) -> String {
+    let all: Vec<String> = addresses.map(|n| std::net::Ipv4Addr::from_bits(0x6440_0000 + n).to_string()).collect();
     format!(
         "table inet blocklist {{\n set bad {{ type ipv4_addr; elements = {{ {} }}; }}\n chain input {{ type filter hook \
          input priority 0; ip saddr @bad drop; }}\n}}\n",

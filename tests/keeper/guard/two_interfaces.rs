@@ -14,7 +14,9 @@ use pkgctl::host::tap::{Hears, Mac, Tap};
 use pkgctl::package::Millis;
 
 use super::keeper::Keeper;
-use super::{END, TTL_MS, VIP4, assert_answers, assert_silence, ip, mac_of, node_has, sleep_ms, sleep_until, tables};
+use super::{
+    END, LONG_TTL_MS, TTL_MS, VIP4, assert_answers, assert_silence, ip, mac_of, node_has, sleep_until, tables,
+};
 use crate::ask::{self, Prober, now};
 use crate::scene::{
     BRIDGE, CLIENT, DEVICE, SECOND, Scene, add_address, add_address_to, delete_address, neighbour, scene, until,
@@ -23,9 +25,9 @@ use crate::scene::{
 /// An unguarded address of the node.
 const PLAIN: &str = "10.0.0.77";
 
-fn leased_keeper(run: &std::path::Path) -> Keeper {
+fn leased_keeper(run: &std::path::Path, ttl_ms: u64) -> Keeper {
     let mut keeper = Keeper::start(run);
-    keeper.order(&format!("lease {TTL_MS}"));
+    keeper.order(&format!("lease {ttl_ms}"));
     keeper
 }
 
@@ -48,19 +50,23 @@ fn only_the_interface_that_has_an_address_answers_arp_for_it_and_none_after_the_
         });
 
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), TTL_MS);
         let before_start = now();
         let ways: [(&'static str, &'static str); 2] = [("own interface", DEVICE), ("other interface", SECOND)];
         let probers = ways
             .map(|(way, device)| scene.on_client(move || Prober::start(way, ask::by_neighbour_on(device, ip(VIP4)))));
         keeper.up("testpkg1", VIP4);
         let began = now();
-        sleep_ms(500);
+        for prober in &probers {
+            prober.await_probe(began);
+        }
+        probers[0].await_answer();
         let frozen = keeper.freeze();
         let t = frozen + lease_length(Millis(TTL_MS));
         sleep_until(t + Duration::from_millis(400));
         assert!(node_has(VIP4), "the address itself is still there");
-        assert!(answers_on(scene, SECOND, PLAIN), "what is not guarded is left alone");
+        until("what is not guarded is left alone", || answers_on(scene, SECOND, PLAIN));
+        probers[0].await_probe(t);
         keeper.thaw();
         keeper.expect("lapsed testpkg1/10.0.0.100");
         assert_eq!(tables(), []);
@@ -69,7 +75,7 @@ fn only_the_interface_that_has_an_address_answers_arp_for_it_and_none_after_the_
         assert_eq!(other.answered(before_start, END), 0, "of {}", other.sent(before_start, END));
         assert!(other.sent(began, frozen) > 0);
         let asked = [own];
-        assert_answers(&asked, began, frozen);
+        assert_answers(&asked, before_start, frozen);
         assert_silence(&asked, t);
     });
 }
@@ -90,7 +96,7 @@ fn replies_can_leave_through_another_interface() {
             }
         });
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), LONG_TTL_MS);
         keeper.up("testpkg1", VIP4);
         ask::serve(ip(VIP4));
         assert!(neighbour(ip(FAR[0])).is_none(), "the node has yet to find it, in the address's name");
@@ -133,7 +139,7 @@ fn claims_from_the_hosts_other_interface_are_not_conflicts() {
         scene.second_interface();
         let foreign = Mac([2, 0, 0, 0, 0, 0x66]);
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), LONG_TTL_MS);
 
         let stranger = Claimer::start("10.0.0.101", foreign);
         keeper.order("up testpkg2 10.0.0.101");
@@ -159,7 +165,7 @@ fn one_packet_socket_detects_conflicts_for_any_number_of_addresses() {
     scene(|scene| {
         scene.second_interface();
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), LONG_TTL_MS);
         let address = |number: u32| format!("10.0.{}.{}", 8 + number / 200, 1 + number % 200);
         // The socket's filter lists up to 255 addresses, and accepts every claim beyond that.
         for (added, claimed) in [(0..255, &[0, 254][..]), (255..256, &[255])] {
@@ -183,7 +189,7 @@ fn an_address_starts_although_another_local_interface_receives_the_probe() {
         add_address(ip(PLAIN), 24);
         until("the kernel answers for a plain address on the other", || answers_on(scene, SECOND, PLAIN));
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), LONG_TTL_MS);
         for _ in 0..3 {
             keeper.up("testpkg1", VIP4);
             keeper.order(&format!("down testpkg1 {VIP4}"));
@@ -198,7 +204,7 @@ fn an_address_that_another_interface_of_the_host_has_is_not_started() {
         scene.second_interface();
         add_address_to(SECOND, ip(VIP4), 16);
         let run = tempfile::tempdir().expect("a run directory");
-        let mut keeper = leased_keeper(run.path());
+        let mut keeper = leased_keeper(run.path(), LONG_TTL_MS);
         keeper.order(&format!("up testpkg1 {VIP4}"));
         let failed = keeper.expect("failed up testpkg1/10.0.0.100");
         assert!(failed.contains("eth1 already has 10.0.0.100/16"), "{failed}");

@@ -144,6 +144,8 @@ fn a_restart_shares_no_namespace_with_leftovers() {
     let (op, main) = old.start(&spec);
     old.lines(1);
     let (init, namespace_then) = (parent(main), namespace(parent(main), "pid"));
+    // Held open, because the kernel reuses the number of a namespace that is gone.
+    let _namespace = std::fs::File::open(format!("/proc/{init}/ns/pid")).unwrap();
     old.leash.signal(op, 15).unwrap();
     while !matches!(old.next(), LeashEvent::Exited { exit: Exit::Code(1), .. }) {}
     // Wait for the shell's short sleep to exit.
