@@ -25,6 +25,13 @@ pub const CLUSTER: ClusterId = ClusterId(0xc1);
 /// Long enough for anything that should happen, on a loaded machine.
 pub const LONG: Duration = Duration::from_secs(30);
 
+/// Port 0 of a loopback address that no other test uses, so that none takes a port that the caller releases.
+pub fn own_address() -> SocketAddr {
+    static NEXT: AtomicUsize = AtomicUsize::new(1);
+    let host = u8::try_from(NEXT.fetch_add(1, Ordering::SeqCst)).unwrap();
+    SocketAddr::from(([127, 128, 0, host], 0))
+}
+
 pub struct Cluster {
     pub authority: Authority,
 }

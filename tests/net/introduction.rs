@@ -13,7 +13,7 @@ use pkgctl::net::tls::{self, ClientStream, Service};
 use rustls::version::TLS13;
 use tokio::net::TcpSocket;
 
-use super::cluster::{Cluster, NoJoin, Served, ask_to_join, raw};
+use super::cluster::{Cluster, NoJoin, Served, ask_to_join, own_address, raw};
 
 fn secret(byte: u8) -> SharedSecret {
     SharedSecret::of([byte; 32])
@@ -100,7 +100,7 @@ async fn a_member_without_a_secret_suggests_a_join_token() {
 
 #[tokio::test]
 async fn another_service_is_distinguished_from_a_closed_port() {
-    let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let other = tokio::net::TcpListener::bind(own_address()).await.unwrap();
     let address = other.local_addr().unwrap();
     let speaking = tokio::spawn(async move {
         let (mut stream, _) = other.accept().await.unwrap();

@@ -21,7 +21,7 @@ use rustls::version::TLS13;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio_rustls::TlsAcceptor;
 
-use super::cluster::{CLUSTER, Cluster, Served};
+use super::cluster::{CLUSTER, Cluster, Served, own_address};
 
 const MEMBER: NodeId = NodeId(2);
 
@@ -118,7 +118,7 @@ async fn fixture() -> Fixture {
 /// A dedicated loopback address with a port that is free for both TCP and UDP.
 async fn free_address() -> SocketAddr {
     loop {
-        let tcp = TcpListener::bind("127.0.0.5:0").await.unwrap();
+        let tcp = TcpListener::bind(own_address()).await.unwrap();
         let address = tcp.local_addr().unwrap();
         if UdpSocket::bind(address).await.is_ok() {
             return address;

@@ -14,7 +14,7 @@ use rustls::version::{TLS12, TLS13};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::cluster::{Cluster, LONG, NoJoin, Served, patience, peers, raw};
+use super::cluster::{Cluster, LONG, NoJoin, Served, own_address, patience, peers, raw};
 
 fn why(outcome: Result<Vec<u8>, PeerError>) -> String {
     match outcome {
@@ -219,8 +219,11 @@ async fn older_tls_and_unknown_protocols_are_refused() {
 async fn a_restarted_node_is_reached_by_the_next_call() {
     let cluster = Cluster::new();
     let credentials = cluster.node(2);
-    let served =
-        Served::with(credentials.clone(), "127.0.0.1:0", std::sync::Arc::new(super::cluster::NoJoin::default()));
+    let served = Served::with(
+        credentials.clone(),
+        &own_address().to_string(),
+        std::sync::Arc::new(super::cluster::NoJoin::default()),
+    );
     let peers = peers(cluster.node(1));
     ask(&peers, &served, 2, b"x").await.unwrap();
     let address = served.address.to_string();
@@ -261,7 +264,7 @@ async fn an_answer_that_came_late_leaves_its_connection_usable() {
 #[tokio::test]
 async fn a_closed_port_is_reported_as_unreachable() {
     let cluster = Cluster::new();
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let free = TcpListener::bind(own_address()).await.unwrap().local_addr().unwrap();
     let outcome = peers(cluster.node(1)).call(NodeId(2), free, PeerCall::Vote, vec![], LONG).await;
     assert!(why(outcome).contains("refused"));
 }

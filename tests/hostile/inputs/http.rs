@@ -186,13 +186,28 @@ fn alone() -> BackendError {
 /// Runs a future with a short timeout. Returns `None` if it is still waiting, as a long poll would be.
 pub fn run_with_timeout<T>(future: impl Future<Output = T>) -> Option<T> {
     const TIMEOUT: Duration = Duration::from_millis(50);
+    /// Polls after the timeout, so that a stall of the machine does not cut off a future that merely yields.
+    const LATE_POLLS: u32 = 1000;
     thread_local! {
         static RUNTIME: tokio::runtime::Runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
             .expect("a runtime without I/O can be made");
     }
-    RUNTIME.with(|runtime| runtime.block_on(async { tokio::time::timeout(TIMEOUT, future).await.ok() }))
+    let mut future = std::pin::pin!(future);
+    let bounded = async {
+        if let Ok(output) = tokio::time::timeout(TIMEOUT, &mut future).await {
+            return Some(output);
+        }
+        for _ in 0..LATE_POLLS {
+            if let Poll::Ready(output) = std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+                return Some(output);
+            }
+            tokio::task::yield_now().await;
+        }
+        None
+    };
+    RUNTIME.with(|runtime| runtime.block_on(bounded))
 }
 
 /// How many reads past the end of the input return `Pending` before the end of file is reported.
