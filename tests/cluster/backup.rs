@@ -27,8 +27,17 @@ fn contents(file: &str) -> Vec<Value> {
 
 #[lab]
 fn a_backup_of_0_3_0_is_restored_completely() {
+    backup_is_restored_completely("0.3.0");
+}
+
+#[lab]
+fn a_backup_of_0_4_0_is_restored_completely() {
+    backup_is_restored_completely("0.4.0");
+}
+
+fn backup_is_restored_completely(release: &str) {
     let Some(bench) = Bench::with_long_leases(&NODES[..1]) else { return };
-    let file = released_file("0.3.0", "cluster.backup").display().to_string();
+    let file = released_file(release, "cluster.backup").display().to_string();
     let again = bench.lab.scratch().join("again").display().to_string();
     assert_eq!(json(&bench, &["cluster", "restore", &file])["changed"], true);
     bench.ctl("n1", &["cluster", "backup", &again]);
@@ -37,7 +46,7 @@ fn a_backup_of_0_3_0_is_restored_completely() {
     assert!(json(&bench, &["status", "job"])["view"]["token"].as_u64() > Some(1 << 32));
 }
 
-#[lab]
+#[lab(basic)]
 fn a_backup_restores_a_cluster_whose_nodes_were_all_destroyed() {
     let Some(bench) = Bench::with_long_leases(&NODES).map(Bench::join_all_and_run) else { return };
     let path = |name: &str| bench.lab.scratch().join(name).display().to_string();

@@ -4,6 +4,7 @@
 //! `tests/released/install` provides the binaries.
 
 mod database;
+mod pair;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -77,6 +78,11 @@ fn data_stored_by_0_2_0_is_intact() {
 #[lab]
 fn data_stored_by_0_3_0_is_intact() {
     stored_data_is_intact("0.3.0");
+}
+
+#[lab(basic)]
+fn data_stored_by_0_4_0_is_intact() {
+    stored_data_is_intact("0.4.0");
 }
 
 /// A package's resources with their secrets. From 0.3.0 on the status masks those, but there is a backup.
@@ -170,15 +176,15 @@ fn until_newest_level(bench: &Bench, node: &str) {
 }
 
 /// A cluster without packages in which every node runs `program`.
-fn cluster_of(program: &Path, spec: LabSpec) -> Option<Bench> {
+fn cluster_of(program: &Path, nodes: &[&str], spec: LabSpec) -> Option<Bench> {
     let lab = lab_of(spec.powered_off())?;
-    for node in NODES {
+    for node in nodes {
         fs::create_dir_all(&lab.place(node).disk).unwrap();
         place(&own_program(lab.place(node)), program);
         lab.power_on(node).unwrap();
     }
-    let bench = Bench::founded_in(lab, &NODES, "vm")?;
-    NODES[1..].iter().for_each(|node| bench.join(node));
+    let bench = Bench::founded_in(lab, nodes, "vm")?;
+    nodes[1..].iter().for_each(|node| bench.join(node));
     Some(bench)
 }
 
@@ -226,6 +232,33 @@ fn a_cluster_of_0_3_0_is_upgraded_node_by_node_while_its_package_runs() {
     rolling_upgrade("0.3.0", 3, &[]);
 }
 
+#[lab]
+fn a_cluster_of_0_4_0_is_upgraded_node_by_node_while_its_package_runs() {
+    let Some(released) = released_program("0.4.0") else { return };
+    let spec = LabSpec::new(PKGCTL, &NODES).command(agent_from_disk);
+    let Some(bench) = cluster_of(&released, &NODES, spec) else { return };
+    bench.run_package(&NODES[..2]);
+    let before = (bench.token(), bench.program_pid());
+    let watch = bench.watch();
+    for node in ["n3", "n1", "n2"] {
+        upgrade_in_place(&bench, node);
+        transfer_leadership(&bench, &NODES);
+    }
+    until_newest_level(&bench, "n3");
+    assert_eq!((bench.token(), bench.program_pid()), before);
+    bench.assert_no_failed_probes(watch);
+}
+
+/// Makes each node the leader in turn, and checks that a write on it reaches n1.
+fn transfer_leadership(bench: &Bench, nodes: &[&str]) {
+    for node in nodes {
+        bench.ctl(node, &["raft", "step-down", "--to", node]);
+        bench.ctl(node, &["kv", "set", "leader", node]);
+        assert_eq!(bench.ctl("n1", &["kv", "get", "leader"]).trim(), *node);
+        assert_eq!(bench.leader(), *node);
+    }
+}
+
 /// A setting of a `program` resource, and the release that introduced it.
 struct Setting {
     line: &'static str,
@@ -267,7 +300,9 @@ fn assert_refused(bench: &Bench, old_level: u64, settings: &[Setting]) {
 /// Upgrades a cluster of `release`. The `newer` settings must be refused until the last member is upgraded.
 fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
     let Some(released) = released_program(release) else { return };
-    let Some(bench) = cluster_of(&released, LabSpec::new(PKGCTL, &NODES).command(agent_from_disk)) else { return };
+    let Some(bench) = cluster_of(&released, &NODES, LabSpec::new(PKGCTL, &NODES).command(agent_from_disk)) else {
+        return;
+    };
     bench.run_package(&NODES[..2]);
     bench.until("the cluster is at the level of its release", || level(&bench) == Some(old_level));
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());

@@ -16,7 +16,7 @@ fn created_by(release: &str) -> Option<Pair> {
     let database = installed()?;
     let wrapper = database.clone();
     let spec = LabSpec::new(PKGCTL, &NODES).command(move |place| wrapper.on_node(place, agent_from_disk(place)));
-    let bench = cluster_of(&released_program(release)?, spec)?;
+    let bench = cluster_of(&released_program(release)?, &NODES, spec)?;
     bench.until("the cluster supports replication", || level(&bench) >= Some(3));
     bench.run_definition(&database.definition("testpkg1", &COPIES, ""));
     until_copy(&bench, "n2", "replica", "in_sync");
@@ -59,6 +59,17 @@ fn set_work_mem(pair: &Pair, size: &str) -> (i32, String) {
 fn until_work_mem(pair: &Pair, size: &str) {
     let has_it = |node: &&str| pair.sql(node, "SHOW work_mem").as_deref() == Ok(size);
     pair.bench.until("both copies have the setting", || COPIES.iter().all(has_it));
+}
+
+#[lab]
+fn a_database_of_0_4_0_is_upgraded_under_load_without_losing_a_write() {
+    let Some(pair) = created_by("0.4.0") else { return };
+    upgrade_in_place(&pair.bench, "n3");
+    upgrade_primary(&pair, "n1");
+    switch_to(&pair, "n2");
+    upgrade_primary(&pair, "n2");
+    until_newest_level(&pair.bench, "n3");
+    switch_to(&pair, "n1");
 }
 
 #[lab]
