@@ -33,7 +33,7 @@ fn with_a_network_for_clients() -> Option<Bench> {
 fn link_loss_moves_a_package_only_if_a_standby_has_a_link() {
     let Some(bench) = with_a_network_for_clients() else { return };
     assert_eq!(bench.owner(), "n1");
-    let runs_on = |node: &str| bench.package()["view"]["state"] == "running" && bench.owner() == node;
+    let runs_on = |node: &str| bench.owner() == node && bench.package()["view"]["state"] == "running";
     let is_unreached =
         || bench.ctl("n3", &["status", "testpkg1"]).contains("n2 cannot serve clients: its eth1 has no carrier");
 

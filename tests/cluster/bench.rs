@@ -127,6 +127,11 @@ impl Bench {
         Some(Self::founded(nodes)?.join_all_and_run())
     }
 
+    /// Like `new`, with the leases of [`Self::with_short_leases`].
+    pub fn new_with_short_leases(nodes: &[&str]) -> Option<Self> {
+        Some(Self::with_short_leases(nodes)?.join_all_and_run())
+    }
+
     /// Joins the remaining nodes and runs `testpkg1`, which lists the first two.
     pub fn join_all_and_run(self) -> Self {
         self.nodes[1..].iter().for_each(|node| self.join(node));
@@ -135,13 +140,18 @@ impl Bench {
         self
     }
 
-    /// Starts these nodes, and creates a cluster of only the first, without packages.
+    /// Starts these nodes, and creates a cluster of only the first, without packages. Its leases are long.
     pub fn founded(nodes: &[&str]) -> Option<Self> {
-        Self::founded_in(lab(nodes, agent)?, nodes, "default")
+        Self::with_long_leases(nodes)
     }
 
-    /// Like `founded`, with leases that outlast the stalls of a busy machine. For long tests that allow no
-    /// interruption.
+    /// Like `founded`, with the default lease of 1.5 s. For tests that wait for a lease to expire, or whose fault must
+    /// outlast one.
+    pub fn with_short_leases(nodes: &[&str]) -> Option<Self> {
+        Self::founded_with(nodes, "default", agent)
+    }
+
+    /// A cluster whose leases of 4 s outlast the stalls of a busy machine.
     pub fn with_long_leases(nodes: &[&str]) -> Option<Self> {
         Self::founded_with(nodes, "vm", agent)
     }
@@ -323,6 +333,17 @@ impl Bench {
             let (_, said) = self.try_ctl(by, &["status", "--json"]);
             let value: Value = said.lines().find_map(|l| serde_json::from_str(l).ok()).unwrap_or_default();
             value["cluster"]["leader"].as_str().is_some_and(|leader| leader != lost) && value["stale"] == false
+        });
+    }
+
+    /// Makes a node the leader. The founder is the leader only until the first election.
+    pub fn make_leader(&self, node: &str) {
+        self.until("the chosen node leads", || {
+            let leads = self.leader() == node;
+            if !leads {
+                self.try_ctl(node, &["raft", "step-down", "--to", node]);
+            }
+            leads
         });
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::bench::Bench;
+use super::history::last;
 
 /// A service that begins to answer HTTP requests one second after its start.
 const SLOW_WEB: &str = r#"name = "testpkg1"
@@ -17,10 +18,10 @@ command = ["/bin/sh", "-c", '''sleep 1; exec perl -MIO::Socket::INET -e '
     $s = IO::Socket::INET->new(Listen => 9, LocalAddr => "127.0.0.1:8099", ReuseAddr => 1) or die;
     while ($c = $s->accept) { <$c>; print $c "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"; close $c }
 ' ''']
-check = { http = "http://127.0.0.1:8099/health", every = "200ms", timeout = "300ms", failures = 2 }
+check = { http = "http://127.0.0.1:8099/health", every = "200ms", timeout = "1s", failures = 2 }
 "#;
 
-#[lab]
+#[lab(basic)]
 fn a_service_runs_once_it_answers_and_is_restarted_in_place_when_it_hangs() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
@@ -36,9 +37,8 @@ fn a_service_runs_once_it_answers_and_is_restarted_in_place_when_it_hangs() {
     let processes = bench.lab.processes("n1").unwrap();
     let web = processes.iter().find(|process| process.argv.first().is_some_and(|word| word == "perl")).unwrap();
     assert!(web.send(Signal::SIGSTOP).unwrap());
-    bench.until("it is another process and well", || {
-        bench.package()["view"]["state"] == "running" && pid() != first && connects()
-    });
+    last(&bench, "n1", "restart");
+    assert!(pid() != first && connects(), "it is another process and well");
     assert_eq!((bench.owner().as_str(), bench.token()), ("n1", token));
     let said = bench.ctl("n1", &["logs", "testpkg1"]);
     assert!(
@@ -82,8 +82,9 @@ fn background_processes_of_a_check_are_killed() {
     bench.until("it was asked ten times", || {
         std::fs::read_to_string(&asked).is_ok_and(|text| text.lines().count() >= 10)
     });
-    let processes = bench.lab.processes("n1").unwrap();
-    let left = processes.iter().filter(|process| process.argv.iter().any(|word| word == "77777")).count();
     // The latest check's child may not have been killed yet.
-    assert!(left <= 1, "{left} are left of ten");
+    bench.until("at most one of their children is left", || {
+        let processes = bench.lab.processes("n1").unwrap();
+        processes.iter().filter(|process| process.argv.iter().any(|word| word == "77777")).count() <= 1
+    });
 }

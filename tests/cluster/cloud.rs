@@ -133,7 +133,7 @@ pub(super) fn start_provider(bench: &Bench) -> Arc<Mutex<Provider>> {
 }
 
 fn follows_the_owner(name: &str, address: &str, throttled: &str) {
-    let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &["/usr/bin/jq"])) else { return };
+    let Some(bench) = Bench::with_short_leases(&NODES).filter(|bench| install(bench, &["/usr/bin/jq"])) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let provider = start_provider(&bench);
     let provider = || provider.lock().unwrap();

@@ -6,6 +6,7 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use super::bench::Bench;
+use super::history::last;
 
 /// A legacy control script, which reports success for unknown actions.
 const SCRIPT: &str = r#"#!/bin/sh
@@ -31,7 +32,7 @@ fn runs_on(bench: &Bench, node: &str) -> bool {
     bench.owner() == node && bench.package()["view"]["state"] == "running"
 }
 
-#[lab]
+#[lab(basic)]
 fn a_control_script_runs_restarts_when_its_status_fails_and_moves() {
     let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
@@ -45,21 +46,23 @@ fn a_control_script_runs_restarts_when_its_status_fails_and_moves() {
     );
     bench.run_definition(&text);
     let on_n1 = service(&bench, "n1", "424242");
-    let first = on_n1().expect("it runs");
+    let until_logged = |line: &str| bench.until(line, || bench.ctl("n1", &["logs", "testpkg1"]).contains(line));
+    until_logged("writes on after its start");
+    bench.until("the service runs", || on_n1().is_some());
+    let first = on_n1().unwrap();
     let token = bench.token();
 
     assert!(first.send(Signal::SIGKILL).unwrap());
+    last(&bench, "n1", "restart");
     let is_another = || on_n1().is_some_and(|now| now.pid != first.pid);
     bench.until("it was started again in place", || is_another() && runs_on(&bench, "n1"));
     assert_eq!(bench.token(), token);
 
     bench.ctl("n2", &["move", "testpkg1", "--to", "n2"]);
-    assert!(on_n1().is_none() && service(&bench, "n2", "424242")().is_some());
-    let said = bench.ctl("n1", &["logs", "testpkg1"]);
-    for line in
-        [&format!("started on n1 under {token}"), "writes on after its start", "the service is down", "stopped on n1"]
-    {
-        assert!(said.contains(line), "{line}: {said}");
+    assert!(on_n1().is_none());
+    bench.until("the service runs on n2", || service(&bench, "n2", "424242")().is_some());
+    for line in [&format!("started on n1 under {token}"), "the service is down", "stopped on n1"] {
+        until_logged(line);
     }
 
     let token = bench.token();

@@ -169,7 +169,7 @@ pub(super) fn the_printed_commands_work_in_namespaces() {
     }
 }
 
-#[lab]
+#[lab(basic)]
 fn without_namespaces_the_program_fails_over_on_loopback() {
     denied(|| {
         let installed = Installed::new();
@@ -191,7 +191,7 @@ fn without_namespaces_the_program_fails_over_on_loopback() {
     });
 }
 
-#[lab]
+#[lab(basic)]
 fn nothing_outlives_a_killed_loopback_demo() {
     denied(|| {
         let installed = Installed::new();

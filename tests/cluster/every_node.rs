@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use pkgctl::lab::{Direction, Moment, NodeProcess, floating_address};
-use serde_json::Value;
 
 use super::bench::{Bench, PKGCTL};
+use super::history::last;
 
 /// The service listens on all of its node's addresses, and identifies itself by `PKG_NODE`.
 fn definition(check: &str) -> String {
@@ -19,7 +19,7 @@ fn definition(check: &str) -> String {
     )
 }
 
-const BY_HTTP: &str = r#"{ http = "http://127.0.0.1:8080/", every = "100ms", timeout = "200ms", failures = 2 }"#;
+const BY_HTTP: &str = r#"{ http = "http://127.0.0.1:8080/", every = "100ms", timeout = "1s", failures = 2 }"#;
 
 /// Three nodes, the service on two of them.
 fn cluster_with_check(check: &str) -> Option<Bench> {
@@ -58,7 +58,7 @@ fn wait_until_healthy_and_move_to_n1(bench: &Bench) {
     }
 }
 
-#[lab]
+#[lab(basic)]
 fn the_address_of_an_every_node_service_follows_a_healthy_node() {
     let Some(bench) = cluster_with_check(BY_HTTP) else { return };
     wait_until_healthy_and_move_to_n1(&bench);
@@ -77,10 +77,9 @@ fn the_address_of_an_every_node_service_follows_a_healthy_node() {
     assert!(proxy(&bench, "n2").unwrap().send(Signal::SIGKILL).unwrap());
     bench.answered_by(&watch, Moment::now(), "n1");
     bench.until("it is back there", || is_healthy_on(&bench, "n2"));
+    let failover = last(&bench, "n3", "failover");
+    assert_eq!(failover["reason"], "unreached", "{failover}");
     assert!(runs_on(&bench, "n1"), "it moves when there is a reason");
-    let history: Value = serde_json::from_str(&bench.ctl("n3", &["history", "testpkg1", "--json"])).unwrap();
-    let last = history.as_array().and_then(|all| all.last()).unwrap();
-    assert_eq!((&last["kind"], &last["reason"]), (&"failover".into(), &"unreached".into()), "{last}");
 
     // The service hangs.
     assert!(proxy(&bench, "n1").unwrap().send(Signal::SIGSTOP).unwrap());

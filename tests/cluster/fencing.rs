@@ -27,7 +27,7 @@ impl Fenced {
             test_support::skip!("{AGENT} is not there (apt install fence-agents)");
             return None;
         }
-        let bench = Bench::founded(&["n1", "n2", "n3", "n4", "n5"])?;
+        let bench = Bench::with_short_leases(&["n1", "n2", "n3", "n4", "n5"])?;
         let scratch = bench.lab.scratch().to_path_buf();
         let disk = match SharedDisk::make(&scratch.join("image")) {
             Ok(disk) => disk,

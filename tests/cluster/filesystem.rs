@@ -55,7 +55,7 @@ impl Mounted {
     }
 }
 
-#[lab]
+#[lab(basic)]
 fn a_filesystem_moves_with_its_package_and_is_free_before_the_release() {
     let Some(mounted) = Mounted::make() else { return };
     let (bench, device, point) = (&mounted.bench, mounted.device.device(), &mounted.point);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use pkgctl::lab::{Direction, Moment};
+use pkgctl::lab::{Direction, Moment, wait_until};
 
-use super::bench::Bench;
+use super::bench::{Bench, PATIENCE};
 
 /// Imitates `systemctl reload nftables` with a ruleset that was saved while the package was up.
 const RELOAD: &str = "set -e; PATH=$PATH:/usr/sbin:/sbin; saved=$(nft list ruleset); printf 'flush ruleset\\n%s\\n' \"$saved\" | nft -f -";
 
 #[lab]
 fn a_firewall_reload_interrupts_nothing_and_keeps_the_address_guarded() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let reload = || {
         let output = bench.lab.run_in(&owner, &["/bin/sh", "-c", RELOAD], Duration::from_secs(60)).unwrap();
@@ -60,7 +60,7 @@ pub fn drops(bench: &Bench, node: &str, hook: &str, what: &str) -> bool {
 
 #[lab]
 fn a_leading_owner_with_inbound_udp_blocked_loses_both_roles_and_reports_why() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     bench.ctl(&owner, &["raft", "start-election"]);
     let leader = || bench.cluster()["cluster"]["leader"].as_str().unwrap_or_default().to_owned();
@@ -72,15 +72,16 @@ fn a_leading_owner_with_inbound_udp_blocked_loses_both_roles_and_reports_why() {
     }
     assert_ne!(bench.answered_elsewhere(&watch, at, &owner), owner);
     assert_ne!(leader(), owner);
-    let said = bench.ctl(&owner, &["status"]);
-    assert!(said.contains("cannot reach a majority of voters, although the cluster has quorum"), "{said}");
+    let cause = "cannot reach a majority of voters, although the cluster has quorum";
+    let said = wait_until(PATIENCE, || Some(bench.ctl(&owner, &["status"])).filter(|said| said.contains(cause)));
+    let said = said.expect(cause);
     assert!(said.contains("UDP port 7420") && !said.contains("Quorum is lost"), "{said}");
     bench.no_double_activity(watch);
 }
 
 #[lab]
 fn a_node_with_outbound_udp_blocked_is_reported_gets_no_packages_and_backs_off() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let deaf = ["n1", "n2", "n3"].into_iter().find(|node| *node != owner).unwrap();
     let (token, pid) = (bench.token(), bench.program_pid());
@@ -106,7 +107,7 @@ fn a_node_with_outbound_udp_blocked_is_reported_gets_no_packages_and_backs_off()
 
 #[lab]
 fn an_owner_with_tcp_blocked_releases_its_packages_and_recovers() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     for leads in [true, false] {
         let owner = bench.owner();
         // Raft continues to report a leader that a follower can no longer reach.

@@ -1,5 +1,7 @@
 //! `pkgctl history`: every node reports a package's incidents and the duration of their phases.
 
+use std::time::Duration;
+
 use nix::sys::signal::Signal;
 use pkgctl::lab::Moment;
 use serde_json::Value;
@@ -30,7 +32,7 @@ fn phases(incident: &Value) -> Vec<String> {
 
 #[lab]
 fn every_node_reports_the_phases_of_a_failover_a_move_and_a_restart() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let start = last(&bench, "n3", "start");
     assert_eq!((&start["to"], start["away"].is_null()), (&"n1".into(), true), "{start}");
 
@@ -38,6 +40,7 @@ fn every_node_reports_the_phases_of_a_failover_a_move_and_a_restart() {
     let restart = last(&bench, "n3", "restart");
     assert_eq!(phases(&restart), ["failure program", "start program"], "{restart}");
 
+    let before_move = Moment::now();
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
     let moved = last(&bench, "n3", "move");
     assert_eq!((&moved["from"], &moved["to"], &moved["reason"]), (&"n1".into(), &"n2".into(), &"asked".into()));
@@ -54,7 +57,8 @@ fn every_node_reports_the_phases_of_a_failover_a_move_and_a_restart() {
     );
     assert_eq!(phases(&failover), ["silence", "agreement", "start ip", "start program"], "{failover}");
     // The downtime includes the owner's whole lease, counted from its last renewal.
-    assert!(failover["away"].as_u64().is_some_and(|away| (1000..60_000).contains(&away)), "{failover}");
+    let away = Duration::from_millis(failover["away"].as_u64().unwrap());
+    assert!((Duration::from_secs(1)..Moment::now().since(before_move)).contains(&away), "{failover}");
     let bars = bench.ctl("n3", &["history", &failover["id"].to_string()]);
     assert!(bars.contains("failover n2 → n1") && bars.matches('█').count() > 20, "{bars}");
 

@@ -50,14 +50,18 @@ fn notify_scripts_follow_each_nodes_role() {
     bench.run_definition(&fs::read_to_string(file).unwrap());
     fs::remove_file(format!("{check}.n2")).unwrap();
     until_states("n2", "BACKUP");
+    until_states("n1", "MASTER");
     assert_eq!(calls("n1"), "n2 INSTANCE testpkg1 MASTER 150 1\n");
     assert_eq!(calls("n2"), "n1 INSTANCE testpkg1 BACKUP 100 0\n");
 
-    assert!(bench.cluster()["cluster"]["warnings"].to_string().contains("a hook has not succeeded"));
+    bench.until("the failed hook is reported", || {
+        bench.cluster()["cluster"]["warnings"].to_string().contains("a hook has not succeeded")
+    });
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
     fs::write(format!("{check}.n1"), "").unwrap();
     until_states("n2", "BACKUP MASTER");
+    until_states("n1", "MASTER FAULT");
     assert!(calls("n1").ends_with("FAULT 150 0\n"), "the address is removed first: {}", calls("n1"));
     fs::remove_file(format!("{check}.n1")).unwrap();
     until_states("n1", "MASTER FAULT BACKUP");

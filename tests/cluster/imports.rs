@@ -73,7 +73,9 @@ fn imported_serviceguard_and_keepalived_packages_run_and_move() {
 
 #[lab]
 fn an_imported_haproxy_pair_fails_over() {
-    let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &["/etc/init.d/haproxy"])) else { return };
+    let Some(bench) = Bench::with_short_leases(&NODES).filter(|bench| install(bench, &["/etc/init.d/haproxy"])) else {
+        return;
+    };
     NODES[1..].iter().for_each(|node| bench.join(node));
     for node in &NODES[..2] {
         let config = format!(

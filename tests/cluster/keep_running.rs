@@ -53,7 +53,7 @@ fn the_same_process_serves_throughout_a_switch_outage() {
     bench.ctl("n1", &["maintenance", "off", "--all", "--timeout", "2m"]);
     assert!(bench.cluster()["failover_off"].is_null());
     assert_eq!((bench.token(), bench.program_pid()), before);
-    assert!(bench.outage(watch) < TTL / 2);
+    bench.assert_no_failed_probes(watch);
 }
 
 #[lab]

@@ -10,7 +10,7 @@ use super::bench::{Bench, PATIENCE};
 pub use super::bench::{PLAIN, plain};
 
 pub fn three() -> Option<Bench> {
-    let bench = Bench::founded_with(&["n1", "n2", "n3"], "default", plain)?;
+    let bench = Bench::founded_with(&["n1", "n2", "n3"], "vm", plain)?;
     bench.join("n2");
     bench.join("n3");
     Some(bench)
@@ -82,7 +82,7 @@ pub fn until_line(watch: &mut impl BufRead, begin: &str) -> Vec<String> {
     }
 }
 
-#[lab]
+#[lab(basic)]
 fn keys_are_written_read_listed_and_deleted_and_errors_have_codes() {
     let Some(bench) = three() else { return };
     let odd = [0xff_u8, 0, b'\n', 0xfe];

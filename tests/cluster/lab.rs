@@ -88,8 +88,7 @@ fn window(observer: &Observer, count: usize) -> (Moment, Moment) {
     (from, Moment::now())
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn double_activity_is_detected_with_two_active_nodes_but_not_with_one() {
     let shared = floating_address(0);
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).alias("n1", shared).alias("n2", shared);
@@ -136,8 +135,7 @@ fn half_open(lab: &Lab, node: &str) -> BTreeSet<Ipv4Addr> {
     peers.collect()
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn a_cut_blocks_the_given_direction_until_it_is_healed() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
@@ -198,8 +196,7 @@ fn a_cut_blocks_the_given_direction_until_it_is_healed() {
     whole(Moment::now());
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn a_partial_partition_spares_a_third_node_and_packet_loss_drops_some_probes() {
     let spec = LabSpec::new(PKGCTL, &["n1", "n2", "n3"]).command(|place| program(place, Ipv4Addr::UNSPECIFIED));
     let Some(lab) = built(spec) else { return };
@@ -231,8 +228,7 @@ fn a_partial_partition_spares_a_third_node_and_packet_loss_drops_some_probes() {
     assert!(lab.cable("n1", Cable { apart_from: ["nonesuch".to_owned()].into(), ..Cable::default() }).is_err());
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn a_small_disk_enforces_its_size_and_survives_a_power_loss() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).small("n1", "state", 1 << 20);
     let Some(lab) = built(spec) else { return };
@@ -248,8 +244,7 @@ fn a_small_disk_enforces_its_size_and_survives_a_power_loss() {
     assert!(lab.run_in("n1", &["test", "-s", &file], LONG).unwrap().success());
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn power_loss_kills_all_processes_and_preserves_the_disk() {
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
         let serve = program(place, Ipv4Addr::UNSPECIFIED).join(" ");
@@ -282,8 +277,7 @@ fn power_loss_kills_all_processes_and_preserves_the_disk() {
     assert_ne!(lab.processes("n1").unwrap(), before);
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn frozen_processes_stall_and_freezing_pkgctl_spares_the_program() {
     // A copy of `sleep` named pkgctl stands in for an agent.
     let spec = LabSpec::new(PKGCTL, &["n1"]).command(|place| {
@@ -320,8 +314,7 @@ fn frozen_processes_stall_and_freezing_pkgctl_spares_the_program() {
     assert!(lives[0].beats.iter().any(|b| *b > thawed_at));
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn run_in_returns_output_and_exit_code_and_enforces_its_timeout() {
     let Some(lab) = built(LabSpec::new(PKGCTL, &["n1"])) else { return };
     let run = |script: &str, limit| lab.run_in("n1", &["/bin/sh", "-c", script], limit);
@@ -329,7 +322,7 @@ fn run_in_returns_output_and_exit_code_and_enforces_its_timeout() {
     assert_eq!((output.code, output.stdout.as_str(), output.stderr.as_str()), (Some(7), "n1\n", "oh\n"));
     // The command counts as finished although its background process keeps the output pipes open.
     assert!(run("sleep 100000 & echo started", LONG).unwrap().success());
-    let late = run("echo begun; sleep 100000", Duration::from_millis(300)).unwrap_err();
+    let late = run("echo begun; sleep 100000", Duration::from_secs(3)).unwrap_err();
     assert!(matches!(&late, LabError::TimedOut { printed, .. } if printed == "begun\n"), "{late}");
     assert!(matches!(lab.run_in("n1", &["/no/such/program"], LONG), Ok(output) if output.code == Some(127)));
     assert!(matches!(lab.power_on("n1"), Err(LabError::Refused { .. })), "on twice");
@@ -357,8 +350,7 @@ fn holds_a_lab_when_told_to() {
     }
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn when_the_owner_of_a_lab_is_killed_nothing_of_the_lab_remains() {
     let mut owner = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "lab::holds_a_lab_when_told_to", "--nocapture"])
@@ -384,8 +376,7 @@ fn when_the_owner_of_a_lab_is_killed_nothing_of_the_lab_remains() {
     wait_until(LONG, gone).expect("a killed owner left something behind");
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[extended]
 fn another_user_than_root_gets_the_same_lab_without_real_time_scheduling() {
     const NOBODY: u32 = 65534;
     if !geteuid().is_root() {

@@ -45,7 +45,7 @@ fn leadership_transfers_do_not_interrupt_packages() {
 
 #[lab]
 fn an_election_without_quorum_fails_with_a_reason() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     bench.lab.power_off("n1").unwrap();
     bench.lab.power_off("n2").unwrap();
     bench.until("n3 has given its leader up", || raft(&bench, "n3")["by_the_leader"] == false);
@@ -60,7 +60,7 @@ fn an_election_without_quorum_fails_with_a_reason() {
 
 #[lab]
 fn a_lost_nodes_lease_expires_even_if_the_leaders_keeper_crashes() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let leader = if owner == "n1" { "n2" } else { "n1" };
     bench.ctl(leader, &["raft", "start-election"]);
@@ -69,7 +69,8 @@ fn a_lost_nodes_lease_expires_even_if_the_leaders_keeper_crashes() {
     bench.until("the leader misses it", || {
         let status: serde_json::Value = serde_json::from_str(&bench.ctl(leader, &["status", "--json"])).unwrap();
         let nodes = status["cluster"]["nodes"].as_array().cloned().unwrap_or_default();
-        nodes.iter().any(|node| node["name"] == *owner && node["silent"] == true)
+        // The session is silent only until it expires, which can happen between two polls.
+        nodes.iter().any(|node| node["name"] == *owner && (node["silent"] == true || node["session"].is_null()))
     });
     bench.kill_role(leader, "keeper");
     bench.answered_elsewhere(&watch, at, &owner);

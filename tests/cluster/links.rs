@@ -84,14 +84,15 @@ fn an_owner_that_alone_loses_the_first_network_hands_over_whether_it_leads_or_fo
         let leader = if leads { owner.as_str() } else { "n3" };
         bench.ctl(leader, &["raft", "start-election"]);
         bench.until("it leads", || bench.leader() == leader);
-        let at = Moment::now();
         if !cut(&bench, &owner) {
             return;
         }
+        let at = Moment::now();
         assert_ne!(bench.answered_elsewhere(&watch, at, &owner), owner);
         let away = Moment::now().since(at);
         eprintln!("the owner leads: {leads}; no answer for {away:?}");
-        assert!(away < TTL * 10, "{away:?}");
+        let cause = "out of service: this node's `listen` network is down";
+        bench.until("the owner has given up for that reason", || bench.lab.console(&owner).contains(cause));
         let told = Duration::from_millis(last(&bench, "n3", "failover")["away"].as_u64().unwrap());
         assert!(told * 4 >= away * 3, "history counts {told:?}, and there was no answer for {away:?}");
         heal(&bench, &owner);

@@ -1,11 +1,11 @@
 //! Whole clusters of real processes in network namespaces, with real faults and an outside observer.
 //!
 //! Most assert ordering and the absence of split-brain, restarts and failed requests, and allow 120 s for recovery.
-//! If namespaces are unavailable, each test reports a skip and passes. `#[lab]` is like `#[test]`, but retries a test
-//! that failed while the machine itself stalled; see `machine`.
+//! If namespaces are unavailable, each test reports a skip and passes. `cargo test` runs those marked `#[lab(basic)]`,
+//! and `cargo extended` all. A test that failed while the machine itself stalled is retried; see `machine`.
 //!
-//! `.cargo/runner` runs four threads more than there are cores, unless `RUST_TEST_THREADS` is set. The reported
-//! time of an exclusive test includes waiting for the others.
+//! On an optimized build, `.cargo/runner` runs four threads more than there are cores, unless `RUST_TEST_THREADS` is
+//! set. The reported time of an exclusive test includes waiting for the others.
 
 #[macro_use]
 extern crate lab_test;
@@ -106,7 +106,7 @@ use pkgctl::engine::Profile;
 use pkgctl::lab::demo::observed::run_unleased;
 use pkgctl::lab::{Direction, Moment};
 
-#[lab]
+#[lab(basic)]
 fn a_package_comes_up_moves_and_respawns_on_its_standby_when_stopped() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     assert_eq!(bench.owner(), "n1");
@@ -126,9 +126,9 @@ fn a_package_comes_up_moves_and_respawns_on_its_standby_when_stopped() {
     bench.no_double_activity(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn a_node_that_loses_power_is_replaced_and_comes_back_without_harm() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let (owner, token) = (bench.owner(), bench.token());
     let watch = bench.watch();
     let at = bench.lab.power_off(&owner).unwrap();
@@ -141,12 +141,13 @@ fn a_node_that_loses_power_is_replaced_and_comes_back_without_harm() {
     bench.no_double_activity(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn killing_the_owners_agent_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();
     bench.kill_role(&owner, "agent");
+    bench.agent_up(&owner);
     bench.wait_for_all_nodes();
     bench.still_answering(&watch, 100);
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
@@ -157,10 +158,12 @@ fn killing_the_owners_agent_interrupts_nothing() {
 fn restarting_the_leading_owners_agent_transfers_leadership_and_interrupts_nothing() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
-    assert_eq!(bench.leader(), owner);
+    bench.make_leader(&owner);
     let watch = bench.watch();
     // As `systemctl restart pkgctl-agent` does.
     bench.signal_role(&owner, "agent", Signal::SIGTERM);
+    bench.wait_for_new_leader("n3", &owner);
+    bench.agent_up(&owner);
     bench.wait_for_all_nodes();
     bench.still_answering(&watch, 300);
     assert_ne!(bench.leader(), owner);
@@ -182,26 +185,28 @@ fn losing_the_leader_does_not_interrupt_packages_on_other_nodes() {
     let watch = bench.watch();
     bench.lab.power_off(&leader).unwrap();
     bench.wait_for_new_leader(&owner, &leader);
+    bench.until("the old leader's session has expired", || membership::session_of(&bench, &leader).is_null());
     bench.still_answering(&watch, 200);
     assert_eq!((bench.owner_by(&owner), bench.program_pid()), (owner, pid));
     assert_eq!(bench.token(), token);
     bench.assert_no_failed_probes(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn a_program_that_is_killed_is_restarted_in_place() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token, pid) = (bench.owner(), bench.token(), bench.program_pid());
     let watch = bench.watch();
     let at = bench.kill_role(&owner, "demo-program");
     bench.answered_by(&watch, at, &owner);
-    bench.until("the restart is reported", || bench.program_pid() != pid);
+    history::last(&bench, &owner, "restart");
+    assert_ne!(bench.program_pid(), pid);
     assert_eq!((bench.owner(), bench.token()), (owner, token));
     bench.no_double_activity(watch);
 }
 
 fn cut(direction: Direction) {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let watch = bench.watch();
     let at = bench.lab.cut(&owner, direction).unwrap();
@@ -213,7 +218,7 @@ fn cut(direction: Direction) {
     bench.no_double_activity(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn an_owner_cut_off_both_ways_has_stopped_before_the_next_one_starts() {
     cut(Direction::Both);
 }
@@ -228,9 +233,9 @@ fn an_owner_that_cannot_receive_stops_before_its_successor_starts() {
     cut(Direction::In);
 }
 
-#[lab]
+#[lab(basic)]
 fn a_frozen_owner_is_stopped_by_the_kernel_and_is_harmless_when_it_thaws() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let watch = bench.watch();
     let (at, frozen) = bench.lab.freeze_ours(&owner).unwrap();
@@ -245,7 +250,7 @@ fn a_frozen_owner_is_stopped_by_the_kernel_and_is_harmless_when_it_thaws() {
 
 #[lab]
 fn a_keeper_that_is_killed_takes_its_programs_with_it_and_the_package_comes_back() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let (owner, token) = (bench.owner(), bench.token());
     let watch = bench.watch();
     bench.kill_role(&owner, "keeper");
@@ -256,9 +261,9 @@ fn a_keeper_that_is_killed_takes_its_programs_with_it_and_the_package_comes_back
     bench.no_double_activity(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn after_the_power_loss_of_all_nodes_everything_acknowledged_is_there() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let (token, revision) = (bench.token(), bench.package()["view"]["revision"].clone());
     let watch = bench.watch();
     for node in ["n1", "n2", "n3"] {
@@ -287,7 +292,7 @@ fn a_two_node_cluster_works_and_warns_that_it_tolerates_no_failure() {
     assert_eq!(bench.owner(), "n2");
 }
 
-#[lab]
+#[lab(basic)]
 fn bad_input_is_refused_with_every_problem_and_changes_nothing() {
     let Some(bench) = Bench::new(&["n1"]) else { return };
     assert!(bench.ctl("n1", &["status"]).contains("one voter: the cluster cannot tolerate a failure"));

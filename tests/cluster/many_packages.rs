@@ -35,7 +35,7 @@ fn all_up(crowd: &Crowd, nodes: &[&str]) -> Roll {
 
 /// Runs this many packages, powers off one of three nodes, and waits until all packages run on the other two.
 fn outlives_a_lost_node(packages: usize, busy: impl FnOnce() -> Option<Busy>) {
-    let Some(bench) = Bench::founded(&NODES) else { return };
+    let Some(bench) = Bench::with_short_leases(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let crowd = Crowd::new(&bench.lab, &NODES, packages);
     crowd.define(NODES[0]).unwrap();

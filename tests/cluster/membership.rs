@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::bench::Bench;
 use super::keys::wait_for_only_key;
 
-#[lab]
+#[lab(basic)]
 fn growing_from_one_node_to_three_interrupts_nothing() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.run_package(&["n1"]);
@@ -77,7 +77,7 @@ fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
 
 #[lab]
 fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
-    let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
+    let Some(bench) = Bench::with_short_leases(&["n1", "n2", "n3", "n4"]) else { return };
     ["n2", "n3", "n4"].into_iter().for_each(|node| bench.join(node));
     let id = |name: &str| {
         let nodes = bench.cluster()["cluster"]["nodes"].as_array().cloned().unwrap_or_default();
@@ -107,9 +107,11 @@ fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
         assert!(code == 4 && said.contains("was removed from cluster test"), "{code}: {said}");
         // The join below binds the keeper's port, which shows that the keeper has released it.
     }
-    let noise: usize =
-        ["n1", "n2"].iter().map(|node| bench.lab.console(node).matches("notified of its removal").count()).sum();
-    assert!((1..=4).contains(&noise), "{noise} lines about two removed nodes");
+    let noise = || -> usize {
+        ["n1", "n2"].iter().map(|node| bench.lab.console(node).matches("notified of its removal").count()).sum()
+    };
+    bench.until("the notification is logged", || noise() > 0);
+    assert!(noise() <= 4, "{} lines about two removed nodes", noise());
 
     // The node remembers its removal across a restart and a failed join. A valid token lets it rejoin.
     bench.lab.power_off("n3").unwrap();
@@ -142,7 +144,7 @@ fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
 
 #[lab]
 fn a_leader_that_joined_late_admits_a_new_node() {
-    let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
+    let Some(bench) = Bench::with_short_leases(&["n1", "n2", "n3", "n4"]) else { return };
     for node in ["n2", "n3"] {
         bench.join(node);
     }

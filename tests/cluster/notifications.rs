@@ -28,7 +28,7 @@ fn shared(disk: &Path) -> &Path {
 
 #[lab]
 fn each_event_is_delivered_once_even_if_the_leader_dies_before_delivery() {
-    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "default", notifying_agent) else { return };
+    let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "vm", notifying_agent) else { return };
     let bench = bench.join_all_and_run();
     let shared = shared(&bench.lab.place("n1").disk).to_owned();
     let delivered = || -> Vec<Value> {

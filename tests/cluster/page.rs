@@ -106,7 +106,7 @@ fn served(bench: &Bench, node: &str) -> String {
 
 #[lab]
 fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
     // Without real-time scheduling, the page shows one more warning.
@@ -280,7 +280,7 @@ fn viewer_and_operator_roles_are_enforced() {
 
 #[lab]
 fn the_read_only_web_ui_needs_no_login_and_shows_no_secrets() {
-    let Some(bench) = Bench::founded_with(&["n1"], "default", read_only) else { return };
+    let Some(bench) = Bench::founded_with(&["n1"], "vm", read_only) else { return };
     let file = bench.lab.scratch().join("p.toml");
     let text = "name = \"p\"\nnodes = [\"n1\"]\n\n[[resource]]\nkind = \"program\"\ncommand = [\"/bin/sleep\", \"86399\"]\n\
                 environment = { PASSWORD = \"hunter2\" }\n";

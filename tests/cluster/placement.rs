@@ -38,7 +38,7 @@ fn three() -> Option<Bench> {
     Some(bench)
 }
 
-#[lab]
+#[lab(basic)]
 fn a_drain_matches_its_preview_and_blocks_placement_until_undrained() {
     let Some(bench) = three() else { return };
     for (name, nodes) in [("web", &["n1", "n2"][..]), ("tape", &["n1"])] {
@@ -193,6 +193,7 @@ fn maintenance_survives_restarts_and_expires_automatically() {
     }
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
+    bench.wait_for_all_nodes();
     bench.ctl("n1", &["raft", "step-down"]);
     bench.wait_for_all_nodes();
     let status = bench.ctl("n3", &["status"]);

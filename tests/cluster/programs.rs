@@ -1,6 +1,8 @@
 //! Programs that exit immediately, daemonize or write to /dev/stdout, and how pkgctl reports them.
 
-use super::bench::{Bench, definition};
+use pkgctl::lab::wait_until;
+
+use super::bench::{Bench, PATIENCE, definition};
 
 /// A package of one program, which may run on these nodes.
 fn program(nodes: &[&str], words: &[&str]) -> String {
@@ -131,10 +133,11 @@ fn all_output_is_logged_and_the_program_survives_a_crash_of_the_output_process()
     bench.ctl("n1", &["halt", "testpkg1"]);
     assert_eq!(bench.store(&program(&["n1"], &["/bin/sh", "-c", "seq 1 5000; kill -9 $$"]), &restart).0, 0);
     assert_eq!(bench.try_ctl("n1", &["run", "testpkg1"]).0, 1);
-    let words = written(&bench);
+    // The program is started again and again, so the log is read only once.
+    let complete = || Some(written(&bench)).filter(|words| words.last().is_some_and(|line| line == "5000"));
+    let words = wait_until(PATIENCE, complete).expect("its last word");
     let at = words.iter().rposition(|line| line == "1").unwrap();
-    bench.until("its last word", || written(&bench).last().is_some_and(|line| line == "5000"));
-    assert_eq!(written(&bench)[at..].len() % 5000, 0);
+    assert_eq!(words[at..].len(), 5000);
 }
 
 #[lab]

@@ -70,24 +70,26 @@ fn redis_fails_over_to_its_replica_and_a_restarted_primary_does_not_wipe_it() {
     assert_eq!(redis(&address, &["set", "key", "other"]), "OK");
 }
 
-/// Each node's directory holds its role, its position and its identity.
+/// Each node's directory holds its role, its position and its identity. Files are replaced atomically, because the test
+/// reads them at any time.
 const SCRIPT: &str = r#"#!/bin/sh
 ### BEGIN INIT INFO
 ### END INIT INFO
 cd "$(dirname "$0")/$PKG_NODE" || exit 1
+put() { echo "$2" >"$1.$$" && mv "$1.$$" "$1"; }
 case $1 in
-start | demote) echo replica >role ;;
+start | demote) put role replica ;;
 stop) rm -f role dead ;;
 status) [ ! -e dead ] || exit 2; [ -e role ] || exit 3 ;;
-promote) echo primary >role ;;
-follow) echo "follows $PKG_PRIMARY_NODE" >role ;;
+promote) put role primary ;;
+follow) put role "follows $PKG_PRIMARY_NODE" ;;
 identity) cat identity ;;
 position) cat "../${PKG_COPY:-$PKG_NODE}/position" ;;
-wait-for) echo "$PKG_WAIT_FOR" >waits ;;
+wait-for) put waits "$PKG_WAIT_FOR" ;;
 esac
 "#;
 
-#[lab]
+#[lab(basic)]
 fn a_synchronous_script_is_in_sync_only_past_the_barrier() {
     let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
     let (dir, script) = (bench.lab.scratch(), bench.lab.scratch().join("control"));
@@ -109,7 +111,8 @@ fn a_synchronous_script_is_in_sync_only_past_the_barrier() {
     expect(init(&bench, "testpkg1", &body, &[]), 0, "");
     expect(ctl(&bench, "replica seed testpkg1 --from n1"), 0, "runs on n1");
     bench.until("commits wait for n2", || read("n1/waits") == "n2");
-    assert_eq!((read("n2/role").as_str(), &copy(&bench, "n2")["promotable"]), ("follows n1", &false.into()));
+    bench.until("n2 follows", || read("n2/role") == "follows n1");
+    assert_eq!(copy(&bench, "n2")["promotable"], false);
     expect(ctl(&bench, "move testpkg1 --to n2"), 4, "copy");
 
     write("n2/position", "9");

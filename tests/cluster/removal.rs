@@ -154,7 +154,7 @@ pub(super) fn soak_growing_to_seven_voters_and_shrinking_to_one_interrupts_nothi
     bench.assert_no_failed_probes(watch);
 }
 
-#[lab]
+#[lab(basic)]
 fn removing_an_owner_moves_its_package_gracefully() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3", "n4"]) else { return };
     bench.ctl("n1", &["move", "testpkg1", "--to", "n2"]);
@@ -223,7 +223,7 @@ fn a_removal_that_needs_an_unresponsive_voter_is_rejected_before_its_session_exp
 
 #[lab]
 fn with_two_nodes_and_a_witness_either_of_the_two_may_lose_power() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     assert!(bench.ctl("n3", &["status"]).contains("survives 1 failure"));
     for _ in 0..2 {
         let owner = bench.owner();

@@ -81,7 +81,7 @@ impl Recorders {
 
 /// Powers off the owner and replays its datagrams, optionally restarting the voters' keepers.
 fn replayed(restart: bool, pause: Duration, least: u64) {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let owner = bench.owner();
     let voters: Vec<&str> = ["n1", "n2", "n3"].into_iter().filter(|node| *node != owner).collect();
     let recorders = Recorders::of(&bench, &owner, &voters, pause);

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::bench::{Bench, PATIENCE, PKGCTL, PLAIN, plain};
 
-#[lab]
+#[lab(basic)]
 fn secrets_reach_the_service_and_nothing_else() {
     let Some(bench) = Bench::founded_with(&["n1"], "vm", plain) else { return };
     let [secret, seen, ill, file] =

@@ -72,13 +72,17 @@ fn simultaneous_shutdown_stops_each_package_once_and_gracefully() {
     let mut said: Vec<String> = std::fs::read_to_string(&stopped).unwrap().lines().map(str::to_owned).collect();
     said.sort();
     assert_eq!(said, ["p1", "p2", "p3"], "each stops once, in good order, and goes to nobody who is about to end");
-    // Two seconds for the stop, plus a margin. When packages moved between stopping nodes, this took 3 to 191 s.
-    assert!(took < Duration::from_secs(20), "{took:?}");
+    for node in nodes {
+        let console = bench.lab.console(node);
+        assert!(!console.contains("did not move in time"), "{node}: {console}");
+    }
+    // `serve` kills an agent that takes 30 s to exit, and does not record that.
+    assert!(took < Duration::from_secs(30), "a step of the shutdown has timed out: {took:?}");
 }
 
 #[lab]
 fn a_node_gets_no_packages_while_its_keeper_shuts_down() {
-    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::with_short_leases(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     let stopped = bench.lab.scratch().join("stopped");
     let slow = bench.lab.scratch().join("slow.toml");

@@ -45,7 +45,7 @@ fn power_off_majority(bench: &Bench) {
 
 #[lab]
 fn a_standalone_node_runs_packages_after_confirmation_and_exports_its_data_to_rejoin() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     bench.ctl("n3", &["move", "testpkg1", "--to", "n2"]);
     bench.ctl("n1", &["kv", "set", "a/before", "1"]);
     let old = cluster_id(&bench, "n1");
@@ -151,7 +151,7 @@ fn fence_agent(bench: &Bench) -> PathBuf {
 
 #[lab]
 fn a_member_leaves_the_old_cluster_and_joins_the_standalone_one() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     bench.ctl("n1", &["fence", "set", "n3", "--agent", fence_agent(&bench).to_str().unwrap(), "--unchecked"]);
     let watch = bench.watch();
     power_off_majority(&bench);

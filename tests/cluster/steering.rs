@@ -83,7 +83,9 @@ pub(super) fn fail_over(bench: &Bench, name: &str, serves: impl Fn(&str) -> bool
 
 #[lab]
 fn haproxy_follows_the_health_port_which_closes_while_the_service_is_down() {
-    let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &["/usr/sbin/haproxy"])) else { return };
+    let Some(bench) = Bench::with_short_leases(&NODES).filter(|bench| install(bench, &["/usr/sbin/haproxy"])) else {
+        return;
+    };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let [n1, n2] = ["n1", "n2"].map(|node| bench.lab.address(node));
     let config = bench.lab.scratch().join("haproxy.cfg");

@@ -1,10 +1,9 @@
 //! `tune` and `drill`. Changing the lease duration of a running cluster interrupts nothing.
 
-use std::time::Duration;
-
 use pkgctl::lab::Moment;
 
 use super::bench::Bench;
+use super::history::last;
 
 /// Each node's lease duration in the cluster state.
 fn leases(bench: &Bench) -> Vec<u64> {
@@ -14,7 +13,7 @@ fn leases(bench: &Bench) -> Vec<u64> {
 }
 
 pub(super) fn changing_the_lease_duration_interrupts_nothing() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     if !bench.lab.realtime() {
         return test_support::skip!("short leases need SCHED_FIFO");
     }
@@ -39,19 +38,22 @@ pub(super) fn changing_the_lease_duration_interrupts_nothing() {
     bench.assert_no_failed_probes(watch);
 
     // The failover time follows the current lease duration, not the session's initial one.
+    bench.make_leader("n3");
     let watch = bench.watch();
     let lost = Moment::now();
     bench.lab.power_off(&owner).unwrap();
     bench.answered_elsewhere(&watch, lost, &owner);
-    let took = Moment::now().since(lost);
-    println!("another node answered {took:?} after the loss");
-    assert!(took < Duration::from_millis(1400), "it took as long as with the leases of before: {took:?}");
+    let failover = last(&bench, "n3", "failover");
+    let agreement = &failover["phases"][1];
+    assert_eq!(agreement["what"], "agreement", "{failover}");
+    let expired_after = agreement["began"].as_u64().unwrap() + agreement["took"].as_u64().unwrap();
+    assert!(expired_after < 1400, "the voters have waited for an earlier, longer lease: {failover}");
     bench.no_double_activity(watch);
 }
 
 #[lab]
 fn tune_measures_the_nodes_and_drill_tests_a_failover() {
-    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
     let told = bench.ctl("n1", &["tune", "--seconds", "1"]);
     for words in ["STALL", "n3", "fast", "wan      10s"] {
         assert!(told.contains(words), "{told}");

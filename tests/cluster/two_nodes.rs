@@ -83,7 +83,7 @@ fn the_loss_of_the_standby_stops_nothing_and_a_witness_ends_the_mode() {
     bench.until("the same process serves", || (bench.token(), bench.program_pid()) == before);
 }
 
-#[lab]
+#[lab(basic)]
 fn a_node_that_shuts_down_gives_up_its_vote_and_regains_it() {
     let Some(bench) = pair(&["n1", "n2"]) else { return };
     let watch = bench.watch();
@@ -140,7 +140,7 @@ fn the_only_voter_runs_nothing_beside_a_peer_that_was_forced_standalone() {
     bench.until("n1 runs the package again", runs_on_n1);
 }
 
-#[lab]
+#[lab(basic)]
 fn a_confirmation_takes_over_only_from_a_silent_peer_and_only_on_a_current_node() {
     let Some(bench) = pair(&["n1", "n2"]) else { return };
     let token = bench.token();
@@ -177,6 +177,8 @@ fn a_confirmation_takes_over_only_from_a_silent_peer_and_only_on_a_current_node(
 
     // Without the mode, an isolated owner stops again.
     expect(run(&bench, "n1", "cluster two-node off"), 0, "mode is off");
+    // The command does not wait until the other node has applied the change.
+    bench.until("n2 knows it", || run(&bench, "n2", "cluster two-node status").1.contains("mode is off"));
     bench.lab.power_off("n1").unwrap();
     until_status(&bench, "n2", "holds no lease");
 }

@@ -3,19 +3,13 @@
 use pkgctl::lab::{Direction, Moment};
 
 use super::bench::Bench;
+use super::membership::session_of;
 
 /// A cluster whose package runs on its leader.
 fn leading_owner() -> Option<(Bench, String)> {
-    let bench = Bench::new(&["n1", "n2", "n3"])?;
+    let bench = Bench::new_with_short_leases(&["n1", "n2", "n3"])?;
     let owner = bench.owner();
-    // The founder is the package's first choice, and is the leader unless there has been an election.
-    bench.until("the owner leads", || {
-        let leads = bench.leader() == owner;
-        if !leads {
-            bench.try_ctl(&owner, &["raft", "step-down", "--to", &owner]);
-        }
-        leads
-    });
+    bench.make_leader(&owner);
     Some((bench, owner))
 }
 
@@ -79,7 +73,9 @@ fn consecutive_partitions_cause_two_failovers() {
 
 #[lab]
 fn a_node_that_leaves_hands_its_packages_over_before_it_goes_down() {
-    let Some((bench, owner)) = leading_owner() else { return };
+    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let owner = bench.owner();
+    bench.make_leader(&owner);
     let watch = bench.watch();
     let at = Moment::now();
     bench.ctl(&owner, &["node", "leave"]);
@@ -87,6 +83,7 @@ fn a_node_that_leaves_hands_its_packages_over_before_it_goes_down() {
     assert_ne!(other, owner, "it ran elsewhere when the command ended");
     bench.lab.power_off(&owner).unwrap();
     bench.wait_for_new_leader(&other, &owner);
+    bench.until("its session has ended", || session_of(&bench, &owner).is_null());
     bench.still_answering(&watch, 200);
     let words = bench.ledger_by(&other, at);
     assert!(words.contains(&"released".to_owned()) && !words.contains(&"taken_over".to_owned()), "{words:?}");

@@ -139,7 +139,7 @@ esac
 
 #[lab]
 fn script_daemons_every_node_programs_and_mounts_survive_a_keeper_upgrade() {
-    let Some(bench) = Bench::founded_with(&["n1"], "default", agent_from_disk) else { return };
+    let Some(bench) = Bench::founded_with(&["n1"], "vm", agent_from_disk) else { return };
     let disk = match SharedDisk::make(&bench.lab.scratch().join("image")) {
         Ok(disk) => disk,
         Err(why) => return test_support::skip!("it needs root, mkfs.ext4 and a loop device: {why}"),

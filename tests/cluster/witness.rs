@@ -127,8 +127,7 @@ fn a_witness_is_given_no_package_and_hands_leadership_back() {
     bench.try_ctl("n1", &["raft", "step-down", "--to", "w1"]);
     bench.until("others were elected", || term() > before);
     wait_for_non_witness_leader(&bench);
-    let events: Value = serde_json::from_str(&bench.ctl("n1", &["status", "--json"])).unwrap();
-    assert_eq!(events["cluster"]["survives"], 1, "{events}");
+    bench.until("one failure is tolerated", || bench.cluster()["cluster"]["survives"] == 1);
 }
 
 /// Runs `pkgctl witness`, which can serve several clusters, on w1, and an agent on the other nodes.
@@ -249,7 +248,9 @@ fn outages(bench: &Bench, rounds: usize) -> Vec<Duration> {
 
 pub(super) fn outages_of_a_pair_with_a_distant_witness_and_of_three_local_nodes() {
     const ROUNDS: usize = 7;
-    let Some(near) = Bench::new(&["n1", "n2", "n3"]).map(|bench| outages(&bench, ROUNDS)) else { return };
+    let Some(near) = Bench::new_with_short_leases(&["n1", "n2", "n3"]).map(|bench| outages(&bench, ROUNDS)) else {
+        return;
+    };
     let far = pair_and_witness(FAR).map(|bench| outages(&bench, ROUNDS)).unwrap_or_default();
     eprintln!("three near nodes: median {:?} of {near:?}", near[ROUNDS / 2]);
     eprintln!("a pair, and a witness {FAR:?} away: median {:?} of {far:?}", far[ROUNDS / 2]);

@@ -1,14 +1,9 @@
 //! The WAL archive stays complete, delays no move, and can be restored from.
 
-use std::time::Duration;
-
-use pkgctl::lab::{Database, Moment};
+use pkgctl::lab::Database;
 
 use super::{Pair, until_copy};
 use crate::updates::expect;
-
-/// Half of `wal_sender_timeout`, which would end the wait for a stopped receiver.
-const MOVE_LIMIT: Duration = Duration::from_secs(30);
 
 fn a_move_waits_for_no_third_party(pair: &Pair) {
     pair.shell("n1", "mkdir received; touch stalled; pg_recvlogical -d postgres -S changes --create-slot");
@@ -17,9 +12,10 @@ fn a_move_waits_for_no_third_party(pair: &Pair) {
     pair.until_sql("n1", "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "3");
     pair.suspend("n1", "pg_rec");
     let backlog = [pair.switch_wal("n1"), pair.switch_wal("n1")];
-    let since = Moment::now();
     pair.move_to("n2");
-    assert!(pair.writer.outage(since) < MOVE_LIMIT, "{:?}", pair.writer.outage(since));
+    // A wait for the receivers would have ended with `wal_sender_timeout`, and one for the archiver with `stop_timeout`.
+    let log = pair.log("n1");
+    assert!(!["replication timeout", "by force", "makes no progress"].iter().any(|end| log.contains(end)), "{log}");
     pair.shell("n1", "rm stalled");
     backlog.iter().for_each(|segment| pair.until_archived(segment));
 }
