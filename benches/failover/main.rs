@@ -58,6 +58,9 @@ struct Arguments {
     /// Inject no faults, but saturate the CPU and the disk for this long; a failover is a failure
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["runs", "fault", "waiting", "json"])]
     load: Option<u64>,
+    /// The pkgctl to measure, such as an earlier release
+    #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_pkgctl"))]
+    binary: PathBuf,
     /// Print JSON for machines as the last line
     #[arg(long)]
     json: bool,
@@ -90,13 +93,14 @@ fn measure(arguments: &Arguments) -> Result<bool> {
     let asked = !arguments.profile.is_empty();
     let profiles = if asked { arguments.profile.clone() } else { DemoProfile::value_variants().to_vec() };
     if let Some(minutes) = arguments.load {
-        let endure = |profile: DemoProfile| load::endure(&build(profile.into())?, Duration::from_mins(minutes));
+        let endure =
+            |profile: DemoProfile| load::endure(&build(profile.into(), arguments)?, Duration::from_mins(minutes));
         return profiles.into_iter().try_fold(true, |all, profile| Ok(endure(profile)? && all));
     }
     let faults = if arguments.fault.is_empty() { Fault::value_variants().to_vec() } else { arguments.fault.clone() };
     let mut all = Vec::new();
     for profile in profiles {
-        match build(profile.into()) {
+        match build(profile.into(), arguments) {
             Ok(cluster) => all.extend(series(&cluster, profile.into(), &faults, arguments)?),
             // Unless profiles were requested, skip one that this machine cannot run.
             Err(error) if !asked && profile != DemoProfile::Default => eprintln!("failover: left out: {error:#}"),
@@ -115,15 +119,15 @@ fn measure(arguments: &Arguments) -> Result<bool> {
     Ok(missed == 0)
 }
 
-fn build(profile: Profile) -> Result<DemoCluster> {
-    let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
+fn build(profile: Profile, arguments: &Arguments) -> Result<DemoCluster> {
+    let binary = std::path::absolute(&arguments.binary)?;
     DemoCluster::build(binary, &["n1", "n2", "n3"], profile, &|text| eprintln!("{}: {text}", profile.word()))
 }
 
 fn series(cluster: &DemoCluster, profile: Profile, faults: &[Fault], arguments: &Arguments) -> Result<Vec<Series>> {
     let runs = arguments.runs;
-    let program =
-        program_times::measure(env!("CARGO_BIN_EXE_pkgctl").as_ref()).context("cannot time the program by itself")?;
+    let program = program_times::measure(&std::path::absolute(&arguments.binary)?)
+        .context("cannot time the program by itself")?;
     let scheduling = cluster.scheduling()?;
     let _awake = Awake::keep();
     let mut all = Vec::new();

@@ -17,6 +17,7 @@ mod report;
 mod target;
 mod testbed;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -45,6 +46,9 @@ struct Arguments {
     /// Times the leader is killed
     #[arg(long, default_value_t = 5)]
     kills: u32,
+    /// The pkgctl to measure, such as an earlier release
+    #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_pkgctl"))]
+    binary: PathBuf,
     /// Print JSON for machines as the last line
     #[arg(long)]
     json: bool,
@@ -80,7 +84,7 @@ fn main() -> ExitCode {
 }
 
 fn measure(arguments: &Arguments) -> Result<()> {
-    let testbed = Testbed::build()?;
+    let testbed = Testbed::build(std::path::absolute(&arguments.binary)?)?;
     let idle = memory(&testbed)?;
     let mut points = Vec::new();
     for op in [Op::Put, Op::Get, Op::GetStale] {

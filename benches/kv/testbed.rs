@@ -50,11 +50,10 @@ fn is_installed(program: &str) -> bool {
 
 impl Testbed {
     /// Builds both clusters and waits until both answer.
-    pub fn build() -> Result<Self> {
+    pub fn build(binary: PathBuf) -> Result<Self> {
         for program in ["etcd", "etcdctl"] {
             ensure!(is_installed(program), "there is no {program}: `apt install etcd-server etcd-client`");
         }
-        let binary = PathBuf::from(env!("CARGO_BIN_EXE_pkgctl"));
         let spec = LabSpec::new(binary.clone(), &NODES).command(command).powered_off();
         let testbed = Self { lab: Lab::build(spec)?, binary, bench_binary: std::env::current_exe()? };
         for node in NODES {
