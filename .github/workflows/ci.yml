@@ -7,7 +7,7 @@ on:
     tags: ["v*"]
   pull_request:
   schedule:
-    # Advisories appear without a commit.
+    # Advisories and new versions of dependencies appear without a commit.
     - cron: "17 4 * * 1"
   workflow_dispatch:
 
@@ -26,9 +26,19 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      - run: sudo apt-get update && sudo apt-get install --yes curl iproute2 nftables procps
-      - run: cargo quick lints
-      - run: cargo test --locked --no-fail-fast
+      - run: sudo apt-get update && sudo apt-get install --yes curl iproute2 nftables procps strace xz-utils
+      # The cluster tests run in user namespaces, which Ubuntu denies to ordinary users.
+      - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/hosted
+
+  library:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: tests/library/run
 
   audit:
     runs-on: ubuntu-24.04

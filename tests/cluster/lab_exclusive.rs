@@ -1,6 +1,4 @@
 //! The tests that need the whole machine, because they assert timing under load or use its files.
-//!
-//! They would keep all other tests waiting, so `cargo test` ignores them. The gate runs them in its stage `exclusive`.
 
 use super::{agents, demo, hostile, machine, many_packages, postgresql, removal, templates, tuning, witness};
 
@@ -12,10 +10,15 @@ macro_rules! exclusive {
             machine::running_alone($module::$name);
         }
     )*};
+    ($($module:ident::$name:ident,)*) => {$(
+        #[extended]
+        fn $name() {
+            machine::running_alone($module::$name);
+        }
+    )*};
 }
 
 exclusive! {
-    "needs the whole machine; .ci/run runs it":
     crate::without_leases_the_observer_sees_two_nodes_acting,
     agents::ocf_services_recover_from_a_kill_and_a_power_loss_and_stop_cleanly,
     many_packages::mass_failover_on_busy_cores_does_not_interrupt_running_packages,

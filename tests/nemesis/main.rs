@@ -1,8 +1,8 @@
 //! Randomized fault injection on real processes: five nodes, ten packages, concurrent clients and operators, and a
 //! nemesis that generates faults from a seed.
 //!
-//! `cargo test --test nemesis -- --ignored` runs a few rounds. For a soak test, run
-//! `PKGCTL_NEMESIS_SECONDS=3600 cargo test --release --test nemesis -- --ignored --nocapture`, which prints each step
+//! `cargo extended random_faults` runs a few rounds. For a soak test, run
+//! `PKGCTL_NEMESIS_SECONDS=3600 cargo extended random_faults -- --nocapture`, which prints each step
 //! and ends with a summary in JSON. `PKGCTL_NEMESIS_SEED=S` sets the first seed. A seed reproduces the faults, but not
 //! the exact timing of the processes.
 //!
@@ -55,8 +55,7 @@ fn settings(soak_left: Option<Duration>) -> LapSettings {
     }
 }
 
-#[test]
-#[ignore = "needs the whole machine; .ci/run runs it"]
+#[lab_test::extended]
 fn random_faults_cause_no_split_brain_or_data_loss() {
     let soak = variable(SECONDS_VARIABLE).map(Duration::from_secs);
     let mut seed = variable(SEED_VARIABLE).unwrap_or(SHORT_SEED);
@@ -77,7 +76,7 @@ fn random_faults_cause_no_split_brain_or_data_loss() {
     println!("\n{}", totals.summary(Moment::now().since(begun), failure.as_ref()));
     if let Some(failure) = failure {
         let again = format!("{SEED_VARIABLE}={seed} {SECONDS_VARIABLE}=240");
-        panic!("{}\nagain: {again} cargo test --release --test nemesis -- --ignored --nocapture", failure.why);
+        panic!("{}\nagain: {again} cargo extended random_faults -- --nocapture", failure.why);
     }
 }
 

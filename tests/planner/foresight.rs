@@ -358,7 +358,7 @@ fn compare(before: &Owners, predicted: &Forecast, then: &Owners) -> Result<(), S
     Ok(())
 }
 
-#[test]
+#[lab_test::extended]
 fn forecast_matches_the_outcome() {
     if let Some(seed) = std::env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()) {
         return run(seed, true).unwrap();
@@ -367,7 +367,7 @@ fn forecast_matches_the_outcome() {
     let failed: Vec<String> = (0..seeds)
         .filter_map(|seed| {
             let why = run(seed, false).err()?;
-            Some(format!("{why}\n  again: {SEED_VARIABLE}={seed} cargo test --test planner foresight:: -- --nocapture"))
+            Some(format!("{why}\n  again: {SEED_VARIABLE}={seed} cargo extended foresight:: -- --nocapture"))
         })
         .collect();
     assert!(failed.is_empty(), "{} of {seeds} seeds failed\n{}", failed.len(), failed.join("\n"));

@@ -51,7 +51,7 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-#[test]
+#[lab_test::extended]
 fn three_voters_with_delayed_messages_and_unbounded_restarts() {
     holds("three voters", Bounds::three());
 }
@@ -61,19 +61,19 @@ fn lease_is_granted_and_expires_without_replays() {
     holds("renewals taken once", Bounds { replays: false, ..Bounds::three() });
 }
 
-#[test]
+#[lab_test::extended]
 fn a_set_that_is_replaced_by_another() {
     holds("{0} becomes {1}", Bounds::three().sets(SWAP));
     holds("{0,1,2} becomes {1,2,3}, lean", Bounds::three().sets(REPLACE).lean());
 }
 
-#[test]
+#[lab_test::extended]
 fn clocks_that_run_at_different_rates() {
     let bounds = Bounds { late_acks: false, ..Bounds::three().drifting() };
     holds("drifting clocks", bounds);
 }
 
-#[test]
+#[lab_test::extended]
 fn an_owner_that_releases_crashes_and_restarts() {
     holds("an owner that acts", Bounds { owner_acts: true, late_acks: false, ..Bounds::three() });
 }
@@ -82,7 +82,7 @@ fn retimed() -> Bounds {
     Bounds { retimes: true, restarts: Some(1), ..Bounds::three().lean() }
 }
 
-#[test]
+#[lab_test::extended]
 fn a_lease_time_that_changes_while_the_lease_is_held() {
     holds("a lease time that changes", retimed());
 }
@@ -91,7 +91,7 @@ fn a_lease_time_that_changes_while_the_lease_is_held() {
 macro_rules! needed {
     ($($test:ident: $name:literal, $bounds:expr;)*) => {
         $(
-            #[test]
+            #[lab_test::extended]
             fn $test() {
                 breaks($name, $bounds);
             }

@@ -189,27 +189,27 @@ fn own_ack_is_safe_in_a_set_of_two() {
     check(Bounds::two_node(&[0b11]).lean().drifting());
 }
 
-#[test]
+#[lab_test::extended]
 fn own_ack_is_safe_while_a_voter_joins_or_leaves() {
     for bounds in CHANGES.map(Bounds::two_node) {
         check(if bounds.voters() == 2 { one_restart(bounds) } else { bounds.lean() });
     }
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_for_the_leases_of_both_nodes() {
     check(Bounds { late_acks: true, ..takeover(&[0b11, 0b01]).lean() });
     check(holder_on_peer().lean());
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_while_lease_sets_change() {
     for sets in [RETURNING, DEPARTING, REJOINING, GROWING, SHRINKING] {
         check(takeover(sets).lean());
     }
 }
 
-#[test]
+#[lab_test::extended]
 fn weakened_safety_rule_causes_split_brain() {
     let cases = [
         (Weakening::AnySetSize, Bounds::two_node(&[0b011, 0b111])),
@@ -227,7 +227,7 @@ fn weakened_safety_rule_causes_split_brain() {
     }
 }
 
-#[test]
+#[lab_test::extended]
 fn weakened_availability_rule_makes_the_survivor_wait_for_its_peer() {
     let cases = [
         (Weakening::BothAcks, Bounds::two_node(&[0b11]).lean(), OWN_ACK_SUFFICES),

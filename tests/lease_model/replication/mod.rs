@@ -146,17 +146,17 @@ fn two_copies_keep_every_acknowledged_write_and_recover() {
     check_all_rules(TWO);
 }
 
-#[test]
+#[lab_test::extended]
 fn three_copies_keep_every_acknowledged_write_and_recover() {
     check_all_rules(THREE);
 }
 
-#[test]
+#[lab_test::extended]
 fn three_copies_with_delayed_replay_keep_every_acknowledged_write_and_recover() {
     check_all_rules(THREE_DELAYED);
 }
 
-#[test]
+#[lab_test::extended]
 fn dropping_any_rule_loses_an_acknowledged_write() {
     for (rule, bounds) in [
         (Rule::OnlyInSyncCopiesArePromoted, TWO),

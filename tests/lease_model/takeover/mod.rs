@@ -23,27 +23,27 @@ fn holds(depth: usize, features: &'static [Feature]) {
     println!("{features:?}, depth {depth}: {states} states");
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_while_nodes_give_up_their_votes() {
     holds(2, &[Demotion]);
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_while_sessions_expire() {
     holds(2, &[Expiry]);
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_while_the_mode_is_switched() {
     holds(2, &[ModeSwitch]);
 }
 
-#[test]
+#[lab_test::extended]
 fn takeover_is_safe_while_a_third_node_joins_or_leaves() {
     holds(2, &[ThirdNode]);
 }
 
-#[test]
+#[lab_test::extended]
 fn every_weakening_has_a_counterexample() {
     let cases: [(Weakening, &[Feature], Violation); _] = [
         (Weakening::BothAcks, &[], Violation::OwnerStops),

@@ -146,7 +146,7 @@ fn compare(program: &Path, seed: u64) -> Result<[usize; 2], String> {
     Ok(counts)
 }
 
-#[test]
+#[lab_test::extended]
 fn imported_packages_run_where_pacemaker_allows_and_what_it_runs() {
     let programs =
         [concat!(env!("CARGO_MANIFEST_DIR"), "/target/pacemaker/usr/sbin/crm_simulate"), "/usr/sbin/crm_simulate"];
