@@ -38,11 +38,12 @@ pub async fn play(world: &Arc<World>) -> Result<(), PlotError> {
     sleep(REACH_QUERY_TIME).await;
     owner.hold_link(true);
     sleep(world.pause(1_000, 10_000)).await;
-    [leader, stays].into_iter().for_each(|other| block_datagrams(world, owner, other));
     stays.hold_link(false);
     let staying: BTreeSet<_> = [owner, leader, stays].into_iter().filter_map(|machine| machine.node()).collect();
     let changed = |s: &State| s.lease_sets.values().next_back() == Some(&staying);
     until("the new lease set", CHANGES_WITHIN, leader, changed).await?;
+    // Not earlier: the leader would lose its lease and step down before it has proposed the set.
+    [leader, stays].into_iter().for_each(|other| block_datagrams(world, owner, other));
     sleep(lease(world, 2_500)).await;
     Ok(())
 }
