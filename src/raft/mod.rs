@@ -3,7 +3,7 @@
 //! No openraft type leaves this module. The code is generic over `AsyncRuntime` so that the simulator can run it.
 //!
 //! - [`consensus`]: the entry point, to start Raft, read and follow the state, and shut down.
-//! - [`propose`]: commands and linearizable reads. [`members`]: membership and leadership.
+//! - [`propose`]: commands and linearizable reads. [`members`]: membership. `leadership`: transfers and elections.
 //! - [`peers`]: the interface for outgoing RPC. `service`: incoming RPC. `arrival`: receives snapshots.
 //! - [`compact`]: snapshots and log compaction. [`status`] and [`fit`]: status and health.
 //! - [`standalone`]: builds the store of a one-node cluster from the log of a node that is forced standalone.
@@ -24,6 +24,7 @@ mod compat;
 pub mod consensus;
 pub mod feed;
 pub mod fit;
+mod leadership;
 pub mod members;
 pub mod peers;
 pub mod propose;

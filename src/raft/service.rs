@@ -51,7 +51,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         // Openraft answers heartbeats without waiting for the disk, so the leader would count this node towards quorum.
         self.inner.stall.check().map_err(|stalled| stalled.to_string())?;
         let entries: Result<Vec<_>, String> = append.entries.iter().map(entry_of).collect();
-        let last = append.entries.last().map(|entry| entry.mark).or(append.after);
+        let last = append.last();
         let request = AppendEntriesRequest {
             vote: vote_of(append.vote),
             prev_log_id: append.after.map(log_id),
@@ -85,11 +85,14 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     fn vote_request(&self, from: NodeId, body: &[u8]) -> Answer<VoteRequest<super::bind::types::Types<Rt>>> {
         let ask: Ask = parse(body)?;
         check_sender(from, ask.vote)?;
-        self.not_quiet()?;
         let last_log_id = ask.last.map(log_id);
         // The request does not name the leader that began the transfer. It is the leader of the preceding term.
         let followed = self.inner.raft.metrics().borrow_watched().vote;
         let is_transfer = ask.transfer && followed.committed && followed.leader_id.term + 1 == ask.vote.term;
+        // A leader that transfers leadership has given up the lease that the quiet period protects.
+        if !is_transfer && self.inner.quiet.load(Ordering::Acquire) {
+            return Err(format!("node {} restarted a moment ago and does not vote yet", self.node()));
+        }
         Ok(VoteRequest {
             vote: vote_of(ask.vote),
             last_log_id,
@@ -125,7 +128,6 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     async fn take_over(&self, from: NodeId, body: &[u8]) -> Answer<Transferred> {
         let transfer: Transfer = parse(body)?;
         check_sender(from, transfer.from)?;
-        self.not_quiet()?;
         let request = TransferLeaderRequest::new(vote_of(transfer.from), transfer.to.0, transfer.last.map(log_id));
         match self.inner.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => Ok(Transferred::Taken),
@@ -145,13 +147,6 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     async fn read_for(&self, body: &[u8]) -> Answer<crate::engine::LogIndex> {
         let within: Millis = parse(body)?;
         self.read_index(within.duration()).await
-    }
-
-    fn not_quiet(&self) -> Result<(), String> {
-        if self.inner.quiet.load(Ordering::Acquire) {
-            return Err(format!("node {} restarted a moment ago and does not vote yet", self.node()));
-        }
-        Ok(())
     }
 }
 

@@ -55,6 +55,7 @@ on_both_runtimes!(
     a_node_far_behind_gets_a_snapshot,
     a_large_snapshot_is_transferred_during_writes,
     leadership_is_handed_over,
+    leadership_is_transferred_to_a_voter_that_has_just_restarted,
     a_transfer_to_an_isolated_node_does_not_block_writes_forever,
     one_node_of_a_pair_cannot_demote_the_other_alone,
     heartbeats_are_not_reported_as_changes_of_leadership,
@@ -195,6 +196,20 @@ async fn leadership_is_handed_over<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.all_agree().await;
 }
 
+/// As in a rolling upgrade. The leader has given up its lease, so the quiet period after a restart protects nothing.
+async fn leadership_is_transferred_to_a_voter_that_has_just_restarted<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+    testbed.cluster(3).await;
+    testbed.write(&testbed.leader().await, 5).await;
+    testbed.all_agree().await;
+    let to = if testbed.leader().await.node() == N3 { N2 } else { N3 };
+    testbed.stop(to).await;
+    let restarted = testbed.start(to).await;
+    testbed.leader().await.transfer_leader(to).await.unwrap();
+    testbed.eventually("the target leads", || restarted.status().is_leader()).await;
+    testbed.write(&restarted, 5).await;
+    testbed.all_agree().await;
+}
+
 async fn a_transfer_to_an_isolated_node_does_not_block_writes_forever<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
@@ -257,6 +272,25 @@ async fn a_failed_sync_retires_the_node_and_the_others_continue<Rt: AsyncRuntime
     let other = testbed.up()[0].clone();
     testbed.write(&other, 10).await;
     testbed.all_agree().await;
+}
+
+#[lab_test::extended]
+fn a_follower_with_a_hung_disk_stops_counting_towards_quorum() {
+    RealRuntime::new(2).block_on(async {
+        let testbed = Testbed::<RealRuntime>::new(7, Duration::from_millis(1), DiskTime::Threads);
+        testbed.cluster(2).await;
+        let leader = testbed.leader().await;
+        testbed.write(&leader, 5).await;
+        let follower = testbed.node(if leader.node() == N1 { N2 } else { N1 });
+        testbed.disk(follower.node()).hang_syncs(true);
+        assert!(testbed.submit(&leader, 1, RESTART_TAKES).await.is_err());
+        testbed.eventually("the stall is detected", || matches!(follower.fit(), Err(Unfit::Stalled(_)))).await;
+        let has_quorum = || leader.status().majority_heard.is_some_and(|ago| ago.duration() < 5 * RESTART_TAKES);
+        testbed.eventually("the leader loses quorum", || !has_quorum()).await;
+        testbed.disk(follower.node()).hang_syncs(false);
+        testbed.write(&testbed.leader().await, 5).await;
+        testbed.all_agree().await;
+    });
 }
 
 async fn power_lost_everywhere_at_once_loses_nothing<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
@@ -127,15 +127,23 @@ impl<Rt: AsyncRuntime> Net<Rt> {
     }
 }
 
-/// A disk that can inject sync errors.
+/// A disk whose syncs can fail or hang.
 #[derive(Default)]
 pub struct FailingDisk {
     error: AtomicI32,
+    is_hung: Mutex<bool>,
+    resumed: Condvar,
 }
 
 impl FailingDisk {
     pub fn fail_syncs(&self, error: i32) {
         self.error.store(error, Ordering::Relaxed);
+    }
+
+    /// Blocks the thread that syncs, so it needs `DiskTime::Threads`.
+    pub fn hang_syncs(&self, is_hung: bool) {
+        *self.is_hung.lock().unwrap() = is_hung;
+        self.resumed.notify_all();
     }
 }
 
@@ -145,6 +153,7 @@ impl Disk for FailingDisk {
     }
 
     fn sync(&self, part: Part, file: &std::fs::File) -> std::io::Result<()> {
+        drop(self.resumed.wait_while(self.is_hung.lock().unwrap(), |is_hung| *is_hung).unwrap());
         match self.error.load(Ordering::Relaxed) {
             0 => RealDisk.sync(part, file),
             error => Err(std::io::Error::from_raw_os_error(error)),

@@ -181,7 +181,7 @@ impl<Rt: AsyncRuntime, P: Peers> RaftNetworkV2<Types<Rt>> for Remote<Rt, P> {
         }
         Ok(match appended {
             // If the request was shortened, openraft sends the rest next.
-            Appended::All => Ok(append.entries.last().map(|last| last.mark).or(append.after).map(log_id)),
+            Appended::All => Ok(append.last().map(log_id)),
             Appended::UpTo(last) => Ok(last.map(log_id)),
             Appended::Conflict => {
                 let invalid = || unreachable(format!("node {} reported a conflict before the first entry", self.to));

@@ -19,7 +19,8 @@ pub fn append_within(profile: Profile) -> Duration {
     2 * profile.election().1
 }
 
-/// How long a restarted voter neither votes nor campaigns: an old leader may still trust a lease that it gave.
+/// How long a restarted voter neither votes nor campaigns, except in a leadership transfer: an old leader may still
+/// trust a lease that it gave.
 pub fn quiet_after_restart(profile: Profile) -> Duration {
     profile.election().1
 }

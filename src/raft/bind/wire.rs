@@ -18,6 +18,13 @@ pub struct Append {
     pub committed: Option<LogMark>,
 }
 
+impl Append {
+    /// The end of a log that matches this request.
+    pub(crate) fn last(&self) -> Option<LogMark> {
+        self.entries.last().map(|entry| entry.mark).or(self.after)
+    }
+}
+
 /// The answer to an [`Append`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -176,6 +176,7 @@ async fn stop_daemons(home: &Home, agent: &mut Child) {
     if let Some(pid) = agent.id().and_then(|id| i32::try_from(id).ok()) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         if timeout(AGENT_ENDS_WITHIN, agent.wait()).await.is_err() {
+            say(&format!("the agent did not exit within {AGENT_ENDS_WITHIN:?}; killing it"));
             let _ = agent.start_kill();
         }
     }
