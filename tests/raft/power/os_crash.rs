@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::sched::{CloneFlags, unshare};
 use pkgctl::raft::store::Table;
 use tempfile::TempDir;
 
@@ -29,6 +30,9 @@ struct Crashable {
 
 impl Crashable {
     fn make() -> Result<Self, String> {
+        // A namespace that another test creates meanwhile would inherit the mount and keep the crashed filesystem alive.
+        unshare(CloneFlags::CLONE_NEWNS).map_err(|e| format!("unshare: {e}"))?;
+        run(Command::new("mount").args(["--make-rprivate", "/"]))?;
         let place = tempfile::tempdir().map_err(|e| e.to_string())?;
         std::fs::create_dir(place.path().join("mnt")).map_err(|e| e.to_string())?;
         let image = place.path().join("image");
