@@ -33,7 +33,7 @@ routes = [{{ to = "fd00:20::/48", via = "fd00:7::1" }}]
 
 #[lab]
 fn an_address_brings_its_label_and_routes_to_the_interface_on_its_subnet() {
-    let Some(bench) = Bench::with_long_leases(&NODES) else { return };
+    let Some(bench) = Bench::founded(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let floating = floating_address(0);
     let has_all = |node: &str| {
@@ -115,7 +115,7 @@ fn a_default_route_follows_maintenance_an_update_a_drain_and_a_keeper_crash() {
 
 #[lab]
 fn each_node_uses_its_own_interface_on_the_subnet_and_the_package_avoids_a_dead_one() {
-    let Some(bench) = Bench::with_long_leases(&NODES) else { return };
+    let Some(bench) = Bench::founded(&NODES) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     let add = |node: &str, device: &str, host: u8| {
         let link = format!("ip link add {device} up type veth peer name peer; ip link set peer up");

@@ -36,7 +36,7 @@ fn a_backup_of_0_4_0_is_restored_completely() {
 }
 
 fn backup_is_restored_completely(release: &str) {
-    let Some(bench) = Bench::with_long_leases(&NODES[..1]) else { return };
+    let Some(bench) = Bench::founded(&NODES[..1]) else { return };
     let file = released_file(release, "cluster.backup").display().to_string();
     let again = bench.lab.scratch().join("again").display().to_string();
     assert_eq!(json(&bench, &["cluster", "restore", &file])["changed"], true);
@@ -48,7 +48,7 @@ fn backup_is_restored_completely(release: &str) {
 
 #[lab(basic)]
 fn a_backup_restores_a_cluster_whose_nodes_were_all_destroyed() {
-    let Some(bench) = Bench::with_long_leases(&NODES).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&NODES).map(Bench::join_all_and_run) else { return };
     let path = |name: &str| bench.lab.scratch().join(name).display().to_string();
     let (file, app) = (path("backup"), path("app.toml"));
     // `app` sorts before the package that it depends on.

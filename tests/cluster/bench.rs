@@ -140,20 +140,16 @@ impl Bench {
         self
     }
 
-    /// Starts these nodes, and creates a cluster of only the first, without packages. Its leases are long.
+    /// Starts these nodes, and creates a cluster of only the first, without packages. Its leases of 4 s outlast the
+    /// stalls of a busy machine.
     pub fn founded(nodes: &[&str]) -> Option<Self> {
-        Self::with_long_leases(nodes)
+        Self::founded_with(nodes, "vm", agent)
     }
 
     /// Like `founded`, with the default lease of 1.5 s. For tests that wait for a lease to expire, or whose fault must
     /// outlast one.
     pub fn with_short_leases(nodes: &[&str]) -> Option<Self> {
         Self::founded_with(nodes, "default", agent)
-    }
-
-    /// A cluster whose leases of 4 s outlast the stalls of a busy machine.
-    pub fn with_long_leases(nodes: &[&str]) -> Option<Self> {
-        Self::founded_with(nodes, "vm", agent)
     }
 
     /// Like `founded`, with a lease profile and the command that the nodes run.

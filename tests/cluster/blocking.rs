@@ -8,7 +8,7 @@ use super::stops::script;
 
 #[lab]
 fn checks_continue_while_the_user_database_fails_or_hangs_even_after_an_agent_restart() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     if !bench.lab.privileged() {
         return test_support::skip!("services have users of their own, which only root can give them");
     }
@@ -37,7 +37,7 @@ fn checks_continue_while_the_user_database_fails_or_hangs_even_after_an_agent_re
 
 #[lab]
 fn an_agent_restarts_and_serves_requests_while_the_log_directory_hangs_or_fails() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     if !bench.lab.privileged() || fs::File::open("/dev/fuse").is_err() {
         return test_support::skip!("a hung filesystem needs root and /dev/fuse");
     }

@@ -184,7 +184,7 @@ fn a_hetzner_floating_ip_follows_the_owner_despite_throttling_and_a_late_call() 
 
 #[lab]
 fn a_package_starts_during_an_api_outage_and_is_not_reported_as_served() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let flag = bench.lab.scratch().join("available");
     let file = bench.lab.scratch().join("testpkg1.toml");
     let text = format!(

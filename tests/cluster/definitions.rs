@@ -51,7 +51,7 @@ fn in_scratch(bench: &Bench, line: &str) -> (i32, String) {
 
 #[lab]
 fn the_commands_that_new_prints_run_the_package() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let status = bench.ctl("n1", &["status"]);
     assert!(status.contains("pkgctl new"), "{status}");
     let (code, output) = in_scratch(&bench, "new web --ip 192.0.2.9/24 --device eth0 -- sleep 1000");
@@ -112,7 +112,7 @@ fn new_and_offline_checks_need_no_cluster() {
 
 #[lab]
 fn show_prints_a_file_that_init_reads_back_unchanged() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let text = sleeper("web", "description = \"caf\u{e9} \\\"x\\\"\"").replace("[\"n1\"]", "[\"*\"]")
         + "environment = { PASSWORD = \"a\\tb\\nc\\u001b[0m\\\\\" }\ncheck = { command = [\"/bin/true\", \"x\"] }\n";
     let dir = directory(&bench, &[("web.toml", text)]);
@@ -129,7 +129,7 @@ fn show_prints_a_file_that_init_reads_back_unchanged() {
 
 #[lab]
 fn edit_stores_a_valid_edit_and_keeps_every_other() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let dir = directory(&bench, &[("web.toml", sleeper("web", ""))]);
     apply(&bench, &dir);
     bench.ctl("n1", &["run", "web"]);
@@ -177,7 +177,7 @@ fn edit_stores_a_valid_edit_and_keeps_every_other() {
 
 #[lab]
 fn apply_reports_all_problems_and_changes_nothing() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let files = [
         ("good.toml", sleeper("good", "")),
         ("twin.toml", sleeper("good", "")),
@@ -207,7 +207,7 @@ fn apply_reports_all_problems_and_changes_nothing() {
 
 #[lab]
 fn apply_reports_a_missing_program_once() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let dir = directory(&bench, &[("db.toml", sleeper("db", "").replace("/bin/sleep", "/bin/slep"))]);
     for arguments in [&["apply", &dir, "--dry-run"][..], &["apply", &dir]] {
         let output = bench.ctl("n1", arguments);
@@ -217,7 +217,7 @@ fn apply_reports_a_missing_program_once() {
 
 #[lab]
 fn apply_orders_changes_and_restarts_or_deletes_only_on_request() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let app = ("1.toml", sleeper("app", "after = [\"db\"]"));
     let db = ("db.toml", sleeper("db", ""));
     let ignored = [("README", "x".to_owned()), (".#db.toml", "x".to_owned())];

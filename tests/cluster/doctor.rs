@@ -38,7 +38,7 @@ fn expect(bench: &Bench, exit: i32, expected: &[(&str, &str)]) {
 
 #[lab(basic)]
 fn doctor_finds_what_would_prevent_a_failover() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     expect(&bench, 1, &[("problem quorum", "1 voter")]);
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     let (program, other) = (bench.lab.scratch().join("server"), bench.lab.scratch().join("other"));

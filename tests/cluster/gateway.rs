@@ -28,7 +28,7 @@ fn treat_pings(bench: &Bench, n1: &str, n2: &str) {
 
 #[lab]
 fn a_package_follows_its_gateway_and_stays_if_the_gateway_answers_no_node() {
-    let Some(bench) = Bench::with_long_leases(&NODES).filter(|bench| install(bench, &[])) else { return };
+    let Some(bench) = Bench::founded(&NODES).filter(|bench| install(bench, &[])) else { return };
     NODES[1..].iter().for_each(|node| bench.join(node));
     for (node, address) in [(CLIENT, "10.0.0.1"), ("n1", N1), ("n2", N2)] {
         on(&bench, node, &format!("ip addr add {address}/24 dev eth0"));

@@ -7,12 +7,12 @@ use pkgctl::lab::{Direction, Moment};
 use super::bench::Bench;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// The lease duration of `Bench::with_long_leases`.
+/// The lease duration of `Bench::founded`.
 const TTL: Duration = Duration::from_secs(4);
 
 /// Three nodes with the package on n1, and the mode on.
 fn keep_running_cluster() -> Option<Bench> {
-    let bench = Bench::with_long_leases(&NODES)?.join_all_and_run();
+    let bench = Bench::founded(&NODES)?.join_all_and_run();
     bench.until("every node is a lease voter at level 3", || {
         let cluster = &bench.cluster()["cluster"];
         let votes = |node: usize| cluster["nodes"][node]["lease_voter"] == true;

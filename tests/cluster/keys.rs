@@ -129,7 +129,7 @@ impl Outsider<'_> {
 
 #[lab]
 fn removing_a_node_rotates_the_key_and_the_old_key_is_rejected() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4"]).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]).map(Bench::join_all_and_run) else { return };
     let disk = |node: &str| bench.lab.place(node).disk.clone();
     let node_file = fs::read_to_string(disk("n4").join("var/lib/pkgctl/node.json")).unwrap();
     let cluster = serde_json::from_str::<Value>(&node_file).unwrap()["cluster"].clone();
@@ -186,7 +186,7 @@ fn removing_a_node_rotates_the_key_and_the_old_key_is_rejected() {
 
 #[lab]
 fn key_rotation_waits_for_every_keeper_and_expires_no_lease() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n3", "n1"]);
     bench.wait_for_all_nodes();

@@ -34,7 +34,7 @@ pub fn session_of(bench: &Bench, name: &str) -> Value {
 
 #[lab]
 fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4", "n5"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4", "n5"]) else { return };
     ["n2", "n3", "n4", "n5"].into_iter().for_each(|node| bench.join(node));
     for node in ["n4", "n5"] {
         bench.lab.power_off(node).unwrap();

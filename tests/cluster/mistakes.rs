@@ -25,7 +25,7 @@ fn expect(bench: &Bench, words: &[&str], code: i32, text: &str) {
 
 #[lab]
 fn an_exec_shell_that_ignores_signals_does_not_delay_a_stop() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     bench.run_definition(&format!("{HEAD}{SLEEP}stop_timeout = '10m'\n"));
     let shell = "trap '' TERM HUP; sh -c 'sleep 9998; true'; true";
     std::thread::scope(|scope| {
@@ -40,7 +40,7 @@ fn an_exec_shell_that_ignores_signals_does_not_delay_a_stop() {
 
 #[lab]
 fn a_padded_or_missing_secret_is_reported_and_the_service_keeps_running() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let secret = write(&bench, "secret", "first-value \n");
     let seen = write(&bench, "seen", "");
     bench.run_definition(&format!(
@@ -64,7 +64,7 @@ check = {{ command = ['/bin/sh', '-c', 'echo "[$A]" >>{seen}'], every = '300ms',
 
 #[lab]
 fn an_address_avoids_an_interface_that_is_down() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     for n in 1..=2 {
         let link = format!("ip link add lan{n} type veth peer name peer{n}; ip link set peer{n} up");
         on(&bench, "n1", &format!("{link}; ip address add 192.168.100.{n}/24 dev lan{n}"));
@@ -81,7 +81,7 @@ fn an_address_avoids_an_interface_that_is_down() {
 
 #[lab]
 fn a_cluster_restores_its_own_backup_after_a_node_was_removed() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let define = |name: &str, nodes: &str| {
         let file = write(&bench, "p.toml", format!("name = '{name}'\nnodes = [{nodes}]\n{SLEEP}"));
@@ -104,7 +104,7 @@ fn a_cluster_restores_its_own_backup_after_a_node_was_removed() {
 
 #[lab]
 fn a_damaged_backup_is_refused_and_an_empty_one_replaces_no_data() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let backup = write(&bench, "backup", "");
     bench.ctl("n1", &["init", "testpkg1", "-f", &write(&bench, "p.toml", format!("{HEAD}{SLEEP}"))]);
     bench.ctl("n1", &["cluster", "backup", &backup]);
@@ -124,7 +124,7 @@ fn a_damaged_backup_is_refused_and_an_empty_one_replaces_no_data() {
 
 #[lab]
 fn show_escapes_controls_and_its_output_defines_the_same_package() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let text = format!(r#"{HEAD}{SLEEP}environment = {{ A = "\"\\ \u009b2J \u202e" }}"#);
     let define_and_show = |text: &str| {
         bench.ctl("n1", &["init", "testpkg1", "-f", &write(&bench, "p.toml", text)]);

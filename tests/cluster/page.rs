@@ -148,7 +148,7 @@ fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
 
 #[lab]
 fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
     browser.shows("#headline", "The only package is running");
@@ -187,7 +187,7 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
 
 #[lab]
 fn a_restart_is_previewed_and_carried_out_in_a_browser() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2"]).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2"]).map(Bench::join_all_and_run) else { return };
     // Not on the owner: Chromium aborts its requests when the addresses of its machine change.
     let address = served(&bench, "n2");
     let Some(browser) = Browser::open(&bench, "n2", &address) else { return };

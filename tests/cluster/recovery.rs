@@ -11,7 +11,7 @@ const RENUMBERED: &str = "renumbered";
 
 #[lab]
 fn a_node_that_boots_from_an_older_disk_snapshot_is_named_and_catches_up() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let leader = bench.leader();
     let node = if leader == "n3" { "n2" } else { "n3" };
     let (store, snapshot) = (bench.lab.place(node).disk.join("var/lib/pkgctl"), bench.lab.scratch().join("snapshot"));

@@ -75,7 +75,7 @@ fn owner_of(bench: &Bench, package: &str) -> String {
 }
 
 pub(super) fn a_leading_owner_is_removed_and_replaced_under_load_and_rejoins_with_a_new_id() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3", "n4"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
     ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
     bench.run_package(&["n1", "n2"]);
     run_sleeper(&bench, "movable", &["n3", "n2"]);
@@ -120,7 +120,7 @@ pub(super) fn a_leading_owner_is_removed_and_replaced_under_load_and_rejoins_wit
 
 pub(super) fn soak_growing_to_seven_voters_and_shrinking_to_one_interrupts_nothing() {
     let all = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
-    let Some(bench) = Bench::with_long_leases(&all) else { return };
+    let Some(bench) = Bench::founded(&all) else { return };
     bench.run_package(&["n1"]);
     let (token, pid) = (bench.token(), bench.program_pid());
     let watch = bench.watch();

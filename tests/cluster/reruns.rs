@@ -13,7 +13,7 @@ pub fn json(bench: &Bench, line: &str) -> (i32, Value) {
 
 #[lab]
 fn every_mutating_command_reports_whether_it_changed_anything() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     ["n2", "n3"].iter().for_each(|node| bench.join(node));
     let scratch = bench.lab.scratch();
     std::fs::write(scratch.join("two.toml"), definition(&bench.lab, &["n1", "n2"])).unwrap();
@@ -84,7 +84,7 @@ fn stopping_a_stopped_node_reports_no_change() {
 
 #[lab]
 fn kv_save_does_not_mistake_a_file_name_for_a_directory_of_keys() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     bench.ctl("n1", &["kv", "set", "app/a", "1"]);
     let file = bench.lab.scratch().join("backup.kv");
     for path in [file.to_str().unwrap(), "backup.kv", "./backup.kv", "../backup.kv"] {

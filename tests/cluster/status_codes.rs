@@ -7,7 +7,7 @@ use super::stops::script;
 
 #[lab]
 fn status_2_restarts_only_a_script_with_an_lsb_header() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let body = "case $1 in start) echo >>$0.starts; rm -f $0.two ;; status) [ ! -e $0.two ] || { echo >>$0.two; exit 2; } ;; esac";
     let lsb = script(&bench, "lsb", &format!("### BEGIN INIT INFO\n### END INIT INFO\n{body}"));
     let plain = script(&bench, "plain", body);

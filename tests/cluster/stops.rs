@@ -22,7 +22,7 @@ pub fn script(bench: &Bench, name: &str, text: &str) -> String {
 
 #[lab]
 fn servers_behind_wrappers_and_stop_commands_exit_gracefully() {
-    let Some(bench) = Bench::with_long_leases(&["n1"]) else { return };
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
     let server = script(&bench, "server", SERVER);
     // Recognized by its name. The real one needs root, and kills two seconds later.
     let su = bench.lab.scratch().join("su");
@@ -63,7 +63,7 @@ fn servers_behind_wrappers_and_stop_commands_exit_gracefully() {
 
 #[lab]
 fn a_forced_stop_is_reported_by_the_command_the_log_and_the_history() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
     bench.join("n2");
     let wrapper = script(&bench, "wrapper", "(trap '' TERM; : >$0.$PKG_TOKEN; exec sleep 1000); true");
     bench.run_definition(&format!(

@@ -54,7 +54,7 @@ fn a_node_with_a_full_disk_releases_its_packages_and_recovers_when_space_is_free
 
 #[lab]
 fn a_damaged_store_is_reported_with_a_remedy_and_the_node_rejoins_with_a_new_id() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let watch = bench.watch();
     bench.lab.power_off("n3").unwrap();
     let file = state(&bench, "n3").join("raft");

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::bench::{Bench, PATIENCE};
 
 fn pair() -> Option<Bench> {
-    let bench = Bench::with_long_leases(&["n1", "n2"])?;
+    let bench = Bench::founded(&["n1", "n2"])?;
     bench.join("n2");
     bench.until("the cluster is at the newest level", || {
         bench.cluster()["cluster"]["level"] == pkgctl::engine::Level::PROGRAM.0

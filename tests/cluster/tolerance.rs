@@ -4,7 +4,7 @@ use super::bench::Bench;
 
 #[lab]
 fn tolerance_holds_as_soon_as_it_is_reported_and_a_needed_voter_is_not_told_to_shut_down() {
-    let Some(bench) = Bench::with_long_leases(&["n1", "n2", "n3"]) else { return };
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     bench.join("n2");
     bench.run_package(&["n1", "n2"]);
     bench.agent_up("n3");

@@ -10,7 +10,7 @@ use super::bench::Bench;
 const RESTART: &[&str] = &["--update", "--restart"];
 
 pub fn cluster(nodes: &[&str]) -> Option<Bench> {
-    let bench = Bench::with_long_leases(nodes)?;
+    let bench = Bench::founded(nodes)?;
     nodes[1..].iter().for_each(|node| bench.join(node));
     bench.until("the cluster supports rollouts", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
     Some(bench)
