@@ -36,16 +36,18 @@ fn every_test_program_is_in_exactly_one_stage() {
 }
 
 #[test]
-fn cargo_extended_runs_every_suite_that_has_extended_tests() {
+fn cargo_extended_and_the_gate_run_every_suite_that_has_extended_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let config = std::fs::read_to_string(root.join(".cargo/config.toml")).unwrap();
     let config: toml::Table = config.parse().unwrap();
     let alias: Vec<&str> = config["alias"]["extended"].as_str().unwrap().split(' ').collect();
+    let gate = std::fs::read_to_string(root.join(".ci/run")).unwrap();
     for program in programs(&root.join("tests")) {
         let folder = root.join("tests").join(&program);
         let sources = if folder.is_dir() { folder } else { folder.with_extension("rs") };
         let mut search = std::process::Command::new("grep");
         let is_marked = search.arg("-rq").arg("lab_tes[t]").arg(sources).status().unwrap().success();
         assert_eq!(alias.contains(&program.as_str()), is_marked, "{program} in the alias of .cargo/config.toml");
+        assert!(!is_marked || gate.contains(&format!("--test {program} ")), "{program} is missing in .ci/run");
     }
 }
