@@ -191,7 +191,7 @@ fn without_namespaces_the_program_fails_over_on_loopback() {
     });
 }
 
-#[lab(basic)]
+#[lab]
 fn nothing_outlives_a_killed_loopback_demo() {
     denied(|| {
         let installed = Installed::new();

@@ -83,7 +83,7 @@ fn the_loss_of_the_standby_stops_nothing_and_a_witness_ends_the_mode() {
     bench.until("the same process serves", || (bench.token(), bench.program_pid()) == before);
 }
 
-#[lab(basic)]
+#[lab]
 fn a_node_that_shuts_down_gives_up_its_vote_and_regains_it() {
     let Some(bench) = pair(&["n1", "n2"]) else { return };
     let watch = bench.watch();

@@ -80,7 +80,7 @@ fn random_faults_cause_no_split_brain_or_data_loss() {
     }
 }
 
-#[test]
+#[lab_test::extended]
 fn without_leases_the_same_checks_see_two_nodes_acting() {
     if variable(SECONDS_VARIABLE).is_some() {
         // The soak test needs the whole machine.
