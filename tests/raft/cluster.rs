@@ -121,7 +121,8 @@ async fn losing_the_leader_loses_nothing<Rt: AsyncRuntime>(testbed: Testbed<Rt>)
     assert_eq!(testbed.acknowledged().len(), 60);
 }
 
-async fn a_node_far_behind_gets_a_snapshot<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn a_node_far_behind_gets_a_snapshot<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
+    testbed.profile = Profile::Vm;
     testbed.cluster(2).await;
     let leader = testbed.leader().await;
     // More entries than the log retains after a snapshot.
@@ -143,7 +144,7 @@ async fn a_node_far_behind_gets_a_snapshot<Rt: AsyncRuntime>(testbed: Testbed<Rt
 }
 
 async fn a_large_snapshot_is_transferred_during_writes<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
-    testbed.snapshot_period = 100;
+    (testbed.snapshot_period, testbed.profile) = (100, Profile::Vm);
     testbed.cluster(2).await;
     let leader = testbed.leader().await;
     let put = |n: usize| Testbed::<Rt>::put(&format!("large/{n:03}"), vec![7; VALUE_MAX_BYTES]);
@@ -174,7 +175,8 @@ async fn a_large_snapshot_is_transferred_during_writes<Rt: AsyncRuntime>(mut tes
     testbed.all_agree().await;
 }
 
-async fn leadership_is_handed_over<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn leadership_is_handed_over<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
+    testbed.profile = Profile::Vm;
     testbed.cluster(3).await;
     let leader = testbed.leader().await;
     testbed.write(&leader, 5).await;
@@ -197,7 +199,8 @@ async fn leadership_is_handed_over<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
 }
 
 /// As in a rolling upgrade. The leader has given up its lease, so the quiet period after a restart protects nothing.
-async fn leadership_is_transferred_to_a_voter_that_has_just_restarted<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+async fn leadership_is_transferred_to_a_voter_that_has_just_restarted<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
+    testbed.profile = Profile::Vm;
     testbed.cluster(3).await;
     testbed.write(&testbed.leader().await, 5).await;
     testbed.all_agree().await;

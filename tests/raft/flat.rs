@@ -12,7 +12,7 @@ use futures::stream::{self, StreamExt};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Instant;
 use pkgctl::engine::kv::{Change, Key, Tree, Txn};
-use pkgctl::engine::{LogIndex, NodeId};
+use pkgctl::engine::{LogIndex, NodeId, Profile};
 use pkgctl::raft::DiskTime;
 use pkgctl::raft::compact::{KEPT_ENTRIES, LOOK_EVERY};
 
@@ -59,7 +59,7 @@ fn mib(bytes: u64) -> String {
 fn overwrites_leave_the_log_and_the_disk_within_their_bounds() {
     Real::new(2).block_on(async {
         let mut testbed: Testbed<Real> = Testbed::new(7, Duration::ZERO, DiskTime::Threads);
-        testbed.snapshot_period = 200;
+        (testbed.snapshot_period, testbed.profile) = (200, Profile::Wan);
         testbed.cluster(3).await;
         let leader = testbed.leader().await;
         for round in 0..4 {

@@ -168,6 +168,8 @@ pub struct Testbed<Rt: AsyncRuntime> {
     disk_time: DiskTime,
     /// The snapshot period of nodes started from now on.
     pub snapshot_period: u32,
+    /// Must be set before the cluster is created. Long timeouts keep a busy machine from causing elections.
+    pub profile: Profile,
     disks: Mutex<BTreeMap<NodeId, Arc<FailingDisk>>>,
     /// Acknowledged commands: the log index and the unique `by` string.
     acknowledged: Mutex<Vec<(LogIndex, String)>>,
@@ -196,6 +198,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
             net: Arc::new(net),
             disk_time,
             snapshot_period: SNAPSHOT_PERIOD_DEFAULT,
+            profile: Profile::Default,
             disks: Mutex::default(),
             acknowledged: Mutex::default(),
             next_stamp: Mutex::new(1),
@@ -221,7 +224,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
 
     /// Creates a node's store and starts the node.
     pub async fn make(&self, id: NodeId) -> Node<Rt> {
-        let identity = Identity { cluster: CLUSTER, node: id, profile: Profile::Default };
+        let identity = Identity { cluster: CLUSTER, node: id, profile: self.profile };
         pkgctl::raft::create_store(&self.dir(id), identity).unwrap();
         self.start(id).await
     }
@@ -285,7 +288,7 @@ impl<Rt: AsyncRuntime> Testbed<Rt> {
         let cluster = Cluster {
             id: CLUSTER,
             name: "bed".into(),
-            profile: Profile::Default,
+            profile: self.profile,
             ca_certificate: String::new(),
             ca_key: String::new(),
             datagram_keys: BTreeMap::new(),

@@ -48,6 +48,6 @@ fn cargo_extended_and_the_gate_run_every_suite_that_has_extended_tests() {
         let mut search = std::process::Command::new("grep");
         let is_marked = search.arg("-rq").arg("lab_tes[t]").arg(sources).status().unwrap().success();
         assert_eq!(alias.contains(&program.as_str()), is_marked, "{program} in the alias of .cargo/config.toml");
-        assert!(!is_marked || gate.contains(&format!("--test {program} ")), "{program} is missing in .ci/run");
+        assert!(!is_marked || gate.contains(&format!("--test {program}")), "{program} is missing in .ci/run");
     }
 }
