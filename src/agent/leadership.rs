@@ -19,6 +19,8 @@ const ASK_WITHIN: Duration = Duration::from_secs(2);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(10);
 /// How long a candidate waits to win the election.
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
+/// With short election timeouts, a busy node must not be taken for unresponsive.
+const UNRESPONSIVE_AFTER_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl<P: Platform> Agent<P> {
@@ -88,14 +90,35 @@ impl<P: Platform> Agent<P> {
 
     /// Transfers leadership away from this node.
     pub(super) async fn hand_over(&self, to: Option<NodeId>) -> AgentResponse {
+        let name = |node| self.consensus.read(|state| state.name_of(node));
         let done = match to {
+            // A failed transfer blocks writes until the next election.
+            Some(to) if self.is_unresponsive_follower(to) => {
+                let why = format!(
+                    "cannot transfer leadership: {} is not responding to the leader; nothing was changed. Run \
+                     `pkgctl raft status` to see the last contact with each voter",
+                    name(to)
+                );
+                return AgentResponse::No { why };
+            }
             Some(to) => self.consensus.transfer_leader(to).await,
             None => self.consensus.step_down().await,
         };
-        match done {
-            Ok(()) => AgentResponse::HandedOver,
-            Err(error) => AgentResponse::No { why: error.to_string() },
-        }
+        let why = match done {
+            Ok(()) => return AgentResponse::HandedOver,
+            Err(MembersError::NotTaken { to }) => format!(
+                "{} did not take over, so the voters held an election. Run `pkgctl raft status` to see the leader",
+                name(to)
+            ),
+            Err(error) => error.to_string(),
+        };
+        AgentResponse::No { why }
+    }
+
+    fn is_unresponsive_follower(&self, node: NodeId) -> bool {
+        let status = self.consensus.status();
+        let within = (2 * self.consensus.profile().election().1).max(UNRESPONSIVE_AFTER_MIN);
+        status.is_leader() && node != self.me && status.voters.contains(&node) && !status.has_heard(node, within)
     }
 
     pub(super) async fn ask_the_leader(

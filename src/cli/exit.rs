@@ -70,6 +70,10 @@ impl Failed {
         Self::new(4, message)
     }
 
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.code == 4
+    }
+
     /// The operation is still in progress.
     pub fn waiting(message: String) -> Self {
         Self::new(5, message)

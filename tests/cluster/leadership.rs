@@ -8,6 +8,27 @@ fn raft(bench: &Bench, node: &str) -> serde_json::Value {
 }
 
 #[lab]
+fn a_transfer_to_a_dead_voter_fails_and_is_refused_once_the_leader_has_noticed() {
+    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    bench.ctl("n1", &["raft", "step-down", "--to", "n1"]);
+    bench.lab.power_off("n3").unwrap();
+    let transfer = || {
+        let before = raft(&bench, "n1")["term"].clone();
+        let (code, said) = bench.try_ctl("n1", &["raft", "step-down", "--to", "n3"]);
+        (code, said, raft(&bench, "n1")["term"] != before)
+    };
+    // The result depends on whether the leader has noticed yet. Only an attempt causes an election.
+    match transfer() {
+        (1, said, true) => assert!(said.contains("n3 did not take over"), "{said}"),
+        (4, said, false) => assert!(said.contains("n3 is not responding"), "{said}"),
+        other => panic!("{other:?}"),
+    }
+    bench.until("a leader accepts writes", || bench.try_ctl("n1", &["kv", "set", "a", "b"]).0 == 0);
+    let (code, said, had_election) = transfer();
+    assert!(code == 4 && said.contains("n3 is not responding") && !had_election, "{code}: {said}");
+}
+
+#[lab]
 fn leadership_transfers_do_not_interrupt_packages() {
     let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
     let (owner, token) = (bench.owner(), bench.token());
