@@ -404,6 +404,7 @@ pub fn refused(answer: &HttpResponse) -> Failed {
     };
     let failed = match answer.status {
         400 | 422 => Failed::usage(message),
+        502 => Failed::outcome(message),
         503 => Failed::unreachable(message),
         504 => Failed::unknown(message),
         _ => Failed::rejected(message),

@@ -51,6 +51,10 @@ impl Failed {
         Self::new(1, message)
     }
 
+    pub(super) fn is_outcome(&self) -> bool {
+        self.code == 1
+    }
+
     /// The command line or a file is invalid.
     pub fn usage(message: String) -> Self {
         Self::new(2, message)
@@ -68,10 +72,6 @@ impl Failed {
     /// The cluster refused the request.
     pub fn rejected(message: String) -> Self {
         Self::new(4, message)
-    }
-
-    pub(crate) fn is_rejected(&self) -> bool {
-        self.code == 4
     }
 
     /// The operation is still in progress.

@@ -70,46 +70,25 @@ pub async fn raft(client: &Client, out: &Out, verb: &Raft) -> Result<(), Failed>
         Raft::Remove(verb) => cluster::remove_node(client, out, verb).await,
         Raft::StepDown(verb) => {
             let request = StepDownRequest { to: verb.to.clone() };
-            change_leader(client, out, "/v1/raft/step-down", &request, verb.to.as_ref()).await
+            change_leader(client, out, "/v1/raft/step-down", &request).await
         }
         Raft::ForceStandalone(verb) => standalone::go_standalone(client, out, verb).await,
         Raft::Whole(typed) => standalone::whole(client, out, typed).await,
         Raft::StartElection => {
             client.named_one("raft start-election")?;
-            change_leader(client, out, "/v1/raft/start-election", &serde_json::json!({}), None).await
+            change_leader(client, out, "/v1/raft/start-election", &serde_json::json!({})).await
         }
     }
 }
 
-async fn change_leader(
-    client: &Client,
-    out: &Out,
-    path: &str,
-    body: &impl serde::Serialize,
-    wanted: Option<&NodeName>,
-) -> Result<(), Failed> {
-    let current = async || client.get::<RaftView>("/v1/raft").await.ok().map(|view| (view.leader, view.term));
-    let before = current().await;
-    let leading: Leading = match client.call("POST", path, body).await {
-        Ok(leading) => leading,
-        // The API also reports a transfer that ended in an election as a refusal.
-        Err(failed)
-            if failed.is_rejected() && before.as_ref().zip(current().await).is_some_and(|(old, new)| old.1 < new.1) =>
-        {
+async fn change_leader(client: &Client, out: &Out, path: &str, body: &impl serde::Serialize) -> Result<(), Failed> {
+    let before = client.get::<RaftView>("/v1/raft").await.ok().map(|view| (view.leader, view.term));
+    let leading: Leading = client.call("POST", path, body).await.inspect_err(|failed| {
+        if failed.is_outcome() {
             changed::set(true);
-            return Err(Failed::outcome(failed.message));
         }
-        Err(failed) => return Err(failed),
-    };
+    })?;
     changed::set(before != Some((leading.leader.clone(), leading.term)));
-    // A leader of release 0.4.0 or earlier reports success whichever node takes over.
-    if let Some((leader, wanted)) = leading.leader.as_ref().zip(wanted)
-        && leader != wanted.as_str()
-    {
-        return Err(Failed::outcome(format!(
-            "{wanted} did not take over; {leader} is now the leader. Run `pkgctl raft status` to check {wanted}"
-        )));
-    }
     print_leader(out, &leading);
     Ok(())
 }

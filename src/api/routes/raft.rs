@@ -2,9 +2,10 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 
 use super::body::Body;
-use crate::api::backend::Backend;
+use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
 use crate::api::types::raft::{Leading, RaftMember, RaftView, StepDownRequest};
 use crate::engine::{NodeId, Rejected, State as ClusterState};
@@ -28,22 +29,43 @@ pub async fn step_down<D: Backend>(
             Some(id.ok_or_else(|| ApiError::from(Rejected::NoSuchNode { node: name.to_string() }))?)
         }
     };
-    backend.step_down(to).await?;
-    Ok(leading(&backend).await)
+    transfer(&backend, to, backend.step_down(to)).await
 }
 
 /// `POST /v1/raft/start-election`: makes this node stand for election.
 pub async fn stand<D: Backend>(State(backend): State<D>) -> Result<Json<Leading>, ApiError> {
-    backend.stand().await?;
-    Ok(leading(&backend).await)
+    transfer(&backend, Some(backend.raft().node), backend.stand()).await
 }
 
-/// The current leader, confirmed by a linearizable read.
-async fn leading<D: Backend>(backend: &D) -> Json<Leading> {
+/// Runs a request and checks its result. The leader's response cannot be relied on: it calls a transfer that ended in an election a
+/// refusal or, up to release 0.4.0, a success.
+async fn transfer<D: Backend>(
+    backend: &D,
+    wanted: Option<NodeId>,
+    request: impl Future<Output = Result<(), BackendError>>,
+) -> Result<Json<Leading>, ApiError> {
+    let term = backend.raft().term;
+    let refusal = match request.await {
+        Ok(()) => None,
+        Err(BackendError::Refused(why)) => Some(why),
+        Err(error) => return Err(error.into()),
+    };
     // If the read fails, report the last known leader.
     let _ = backend.linearize().await;
     let raft = backend.raft();
-    Json(Leading { leader: raft.leader.map(|(id, _)| backend.read(|state| state.name_of(id))), term: raft.term })
+    let leader = raft.leader.map(|(id, _)| id);
+    let name = |id| backend.read(|state| state.name_of(id));
+    let why = match (refusal, wanted.zip(leader)) {
+        (Some(why), _) if raft.term == term => return Err(ApiError::conflict(why)),
+        (Some(why), _) => why,
+        (None, Some((wanted, leader))) if wanted != leader => format!(
+            "{} did not take over; {} is now the leader. Run `pkgctl raft status` to check the voters",
+            name(wanted),
+            name(leader)
+        ),
+        (None, _) => return Ok(Json(Leading { leader: leader.map(name), term: raft.term })),
+    };
+    Err(ApiError::new(StatusCode::BAD_GATEWAY, "not_transferred", why))
 }
 
 fn view(state: &ClusterState, here: &RaftStatus, leader: Option<&RaftStatus>) -> RaftView {
