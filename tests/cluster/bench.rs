@@ -358,6 +358,14 @@ impl Bench {
         Moment::now()
     }
 
+    /// Sends SIGTERM to the agent or the keeper, and waits for its exit. Until then, it could answer in place of its successor.
+    pub fn terminate_role(&self, node: &str, role: &str) {
+        let mut processes = self.lab.processes(node).unwrap();
+        processes.retain(|p| p.argv.iter().any(|word| word == role));
+        self.signal_role(node, role, Signal::SIGTERM);
+        self.until(&format!("the {role} on {node} has exited"), || processes.iter().all(|p| p.again().is_none()));
+    }
+
     /// Sends SIGSTOP to every process with this role on a node, and returns the processes for thawing.
     pub fn freeze_role(&self, node: &str, role: &str) -> Vec<NodeProcess> {
         let mut processes = self.lab.processes(node).unwrap();

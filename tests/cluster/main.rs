@@ -101,7 +101,6 @@ use std::time::Duration;
 
 use bench::{Answer, Bench};
 use machine::LOST;
-use nix::sys::signal::Signal;
 use pkgctl::engine::Profile;
 use pkgctl::lab::demo::observed::run_unleased;
 use pkgctl::lab::{Direction, Moment};
@@ -161,7 +160,7 @@ fn restarting_the_leading_owners_agent_transfers_leadership_and_interrupts_nothi
     bench.make_leader(&owner);
     let watch = bench.watch();
     // As `systemctl restart pkgctl-agent` does.
-    bench.signal_role(&owner, "agent", Signal::SIGTERM);
+    bench.terminate_role(&owner, "agent");
     bench.wait_for_new_leader("n3", &owner);
     bench.agent_up(&owner);
     bench.wait_for_all_nodes();

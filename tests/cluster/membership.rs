@@ -137,7 +137,7 @@ fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
     }
     bench.wait_for_all_nodes();
     for node in ["n3", "n4"] {
-        bench.signal_role(node, "agent", Signal::SIGTERM);
+        bench.terminate_role(node, "agent");
         bench.until("it is a member after a restart", || bench.try_ctl(node, &["status"]).1.contains("4 voters"));
     }
 }
@@ -152,7 +152,7 @@ fn a_leader_that_joined_late_admits_a_new_node() {
     bench.until("n3 leads", || {
         let leader = bench.leader();
         if !leader.is_empty() && leader != "n3" {
-            bench.signal_role(&leader, "agent", Signal::SIGTERM);
+            bench.terminate_role(&leader, "agent");
             bench.agent_up(&leader);
         }
         leader == "n3"

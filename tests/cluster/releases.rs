@@ -11,7 +11,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::sys::signal::Signal;
 use pkgctl::engine::Level;
 use pkgctl::lab::{LabNode, LabSpec};
 use pkgctl::package::Resource;
@@ -197,7 +196,7 @@ fn until_upgraded(bench: &Bench, node: &str, role: &str) {
 
 fn upgrade_agent(bench: &Bench, node: &str) {
     place(&own_program(bench.lab.place(node)), Path::new(PKGCTL));
-    bench.signal_role(node, "agent", Signal::SIGTERM);
+    bench.terminate_role(node, "agent");
     until_upgraded(bench, node, "agent");
 }
 
@@ -211,7 +210,7 @@ fn upgrade_in_place(bench: &Bench, node: &str) {
 fn upgrade(bench: &Bench, node: &str) {
     upgrade_agent(bench, node);
     if bench.owner() != node {
-        bench.signal_role(node, "keeper", Signal::SIGTERM);
+        bench.terminate_role(node, "keeper");
         until_upgraded(bench, node, "keeper");
     }
 }
@@ -346,7 +345,7 @@ fn rolling_upgrade(release: &str, old_level: u64, newer: &[Setting]) {
 
     // A downgraded node is reported, and does not affect the others.
     place(&own_program(bench.lab.place("n3")), &released);
-    bench.signal_role("n3", "agent", Signal::SIGTERM);
+    bench.terminate_role("n3", "agent");
     bench.until("the others say who is too old", || {
         let said = bench.ctl("n1", &["status"]);
         said.contains(&format!("n3 runs pkgctl {release}"))

@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::sys::signal::Signal;
 use pkgctl::lab::{LabNode, SharedDisk};
 use serde_json::Value;
 
@@ -58,7 +57,7 @@ fn keeper_pid(bench: &Bench, node: &str) -> i32 {
 /// Replaces a node's binary and restarts only its agent, as the distribution packages' scripts do.
 fn upgrade(bench: &Bench, node: &str, program: &Path, version: &str) {
     install(program, &program_of(bench.lab.place(node)));
-    bench.signal_role(node, "agent", Signal::SIGTERM);
+    bench.terminate_role(node, "agent");
     bench.until("agent and keeper are the new ones", || {
         local(bench, node, "agent_version") == version && local(bench, node, "keeper_version") == version
     });
