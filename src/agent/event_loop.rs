@@ -490,7 +490,7 @@ impl<P: Platform> EventLoop<P> {
         self.send_to_keeper(ToKeeper::Learn(Learn::Whole(whole)));
         self.last_heartbeat = None;
         self.retired = false;
-        self.leaving = false;
+        self.set_leaving(false);
         self.left = false;
         if first && self.current {
             self.adopt_running();
@@ -499,13 +499,18 @@ impl<P: Platform> EventLoop<P> {
         }
     }
 
+    fn set_leaving(&mut self, is_leaving: bool) {
+        self.leaving = is_leaving;
+        self.keeper_host.ops.is_keeper_leaving.store(is_leaving, std::sync::atomic::Ordering::Relaxed);
+    }
+
     fn handle_keeper_message(&mut self, frame: FromKeeper) {
         self.last_keeper_message = self.platform.now();
         match frame {
             FromKeeper::Welcome(welcome) => self.attached(welcome),
             FromKeeper::Lease(lease) => self.lease(lease),
             // The keeper enforces the deadline itself, and kills whatever still runs then.
-            FromKeeper::Leaving { within: _ } => self.leaving = true,
+            FromKeeper::Leaving { within: _ } => self.set_leaving(true),
             FromKeeper::Silent { session, since } => self.session_unresponsive(session, since),
             FromKeeper::Heard { session } => self.session_recovered(session),
             // `after` is only for the keeper's log. The leader's collector measures with the leader's clock.

@@ -1,6 +1,7 @@
 //! Keeper requests and their responses, and the `Host` implementation that resource operations use.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::channel::oneshot;
@@ -21,6 +22,8 @@ use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Troub
 pub(super) struct Ops {
     inner: Arc<Mutex<OpsState>>,
     pub(super) roles: Roles,
+    /// The keeper is shutting down. The log does not tell that from `node leave`, which can be undone.
+    pub(super) is_keeper_leaving: Arc<AtomicBool>,
 }
 
 #[derive(Default)]

@@ -1,16 +1,17 @@
 //! Starts, stops and checks the two sides of a replicated resource: its copy on every node, and its promotion on the owner.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
 use super::ops::KeeperHost;
 use super::platform::Platform;
-use super::replication::copy_place;
+use super::replication::{copy_place, describe};
 use crate::engine::command::Entry;
-use crate::engine::replication::{Change, Group, Observation, Role, SyncState, promotion_blocker};
+use crate::engine::replication::{Change, Details, Group, Observation, Role, SyncState, promotion_blocker};
 use crate::engine::supervisor::reason_to_stop;
-use crate::engine::{Command, State};
+use crate::engine::{Command, Level, LogIndex, State};
 use crate::package::kind::Replicated;
 use crate::raft::Consensus;
 use crate::resource::replica::{self, Request};
@@ -20,6 +21,9 @@ use crate::resource::{Host, Target, Trouble};
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// How long a stopping copy tries to leave the wait set. Otherwise the primary drops it after a lease time.
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
+/// Attempts to record the end of the primary's WAL. Together they outlast an election.
+const RECORD_ATTEMPTS: usize = 10;
+const RECORD_WITHIN: Duration = Duration::from_secs(1);
 /// How long the kernel may take to kill a copy after its anchor.
 const KILLED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -84,6 +88,8 @@ impl<P: Platform> KeeperHost<P> {
             self.withdraw(consensus, target).await;
             return replica::stop(self, target).await;
         }
+        // The controller must know the reason for the stop, which determines how long it waits for its replicas.
+        let details = self.describe_copy(consensus, target).await;
         let (detail, copy) = (replica::stop(self, target).await?, copy_place(&target.package, &target.resource.name));
         let deadline = self.platform.now() + KILLED_WITHIN;
         while self.ops.pid(&copy).is_some() && !self.observe(target, None).await.is_ok_and(|it| it.binding.is_none()) {
@@ -92,7 +98,38 @@ impl<P: Platform> KeeperHost<P> {
             }
             P::Rt::sleep(ASK_AGAIN).await;
         }
+        // A controller of 0.4.0 reports neither its timeline nor its final position.
+        if details.is_some_and(|details| details.timeline.is_some()) {
+            self.record_final_position(consensus, target).await;
+        }
         Ok(detail)
+    }
+
+    async fn describe_copy(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Option<Details> {
+        let pid = self.ops.pid(&copy_place(&target.package, &target.resource.name))?;
+        describe(self, consensus, &target.package, pid).await
+    }
+
+    /// Records the end of the WAL before the release, so that only a copy that has all of it takes over (R15).
+    async fn record_final_position(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Option<()> {
+        let (package, token) = (&target.package, target.token);
+        let end = self.describe_copy(consensus, target).await.and_then(|details| details.wal_end);
+        let position = end.filter(|end| end.token == token).map(|end| end.position);
+        for _ in 0..RECORD_ATTEMPTS {
+            let is_leaving = self.ops.is_keeper_leaving.load(Ordering::Relaxed);
+            consensus.read(|state| {
+                let group = Group::of(state, state.packages.get(package)?)?;
+                (state.level >= Level::FIFTH && !is_leaving && group.is_stop_planned()).then_some(())
+            })?;
+            let change = Change::Demoted { token, position };
+            let command = Command::ChangeReplication { package: package.clone(), revision: LogIndex(0), change };
+            let entry = Entry { wall: self.platform.wall(), by: format!("agent@{}", target.node), command };
+            if consensus.submit(entry, RECORD_WITHIN).await.is_ok() {
+                return Some(());
+            }
+            P::Rt::sleep(RECORD_WITHIN).await;
+        }
+        None
     }
 
     /// Leaves the wait set before a planned stop, so that no commit stalls (R5).

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{Either, select};
@@ -62,10 +63,7 @@ async fn monitor<P: Platform>(keeper_host: &KeeperHost<P>, consensus: &Consensus
     let (mut monitor, mut known) = (Monitor::default(), None::<Observation>);
     let current = || consensus.read(|state| controller_orders(state, package, me));
     while let (Some(pid), Some(orders)) = (keeper_host.ops.pid(place), current()) {
-        let details = match consensus.read(|state| Group::of(state, state.packages.get(package)?)?.guidance(me)) {
-            Some(guidance) => platform.describe_replica(package, pid, guidance).await,
-            None => None,
-        };
+        let details = describe(keeper_host, consensus, package, pid).await;
         let description = consensus.read(|state| description(state, package, me, details?));
         // Without a known observation, the controller responds immediately.
         known = known.filter(|_| description.is_none());
@@ -105,9 +103,23 @@ async fn monitor<P: Platform>(keeper_host: &KeeperHost<P>, consensus: &Consensus
     }
 }
 
+/// Gives a database's controller its current guidance, and returns its details.
+pub(super) async fn describe<P: Platform>(
+    keeper_host: &KeeperHost<P>,
+    consensus: &Consensus<P::Rt, P::Peers>,
+    package: &PackageName,
+    pid: i32,
+) -> Option<Details> {
+    let is_leaving = keeper_host.ops.is_keeper_leaving.load(Ordering::Relaxed);
+    let guidance = consensus
+        .read(|state| Group::of(state, state.packages.get(package)?)?.guidance(consensus.node(), is_leaving))?;
+    keeper_host.platform.describe_replica(package, pid, guidance).await
+}
+
 /// The entry that stores a copy's details, if they have changed.
 fn description(state: &State, package: &PackageName, node: NodeId, details: Details) -> Option<Command> {
     let group = Group::of(state, state.packages.get(package)?)?;
+    let details = details.at_level(state.level);
     (state.level >= Level::FOURTH && group.details(node) != Some(&details)).then(|| Command::ChangeReplication {
         package: package.clone(),
         revision: group.stored.revision,

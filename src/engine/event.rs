@@ -35,7 +35,8 @@ pub struct Event {
     /// - Owner's reports: `starting`, `running`, `stopping`, `held`, and `report` if the phase is unchanged.
     /// - Second instances: `stop_owed`, `stop_confirmed`, `duplicate_gone`, `uncontested`.
     /// - Updates: `restart`, `restart_failed`, `update_failed`, `restored`.
-    /// - Replication: `seeded`, `promoting`, `following`, `in_sync`, `stale`, `rebuilding`.
+    /// - Replication: `seeded`, `promoting`, `following`, `in_sync`, `stale`, `rebuilding`, `outside_writes`,
+    ///   `outside_writes_gone`, `kept`.
     /// - Outages: `unavailable`, `available`, `degraded`, `repaired`.
     /// - Sent as notifications but never stored: `quorum_lost`, `quorum_restored`.
     pub what: String,

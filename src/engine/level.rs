@@ -34,8 +34,11 @@ impl Level {
     /// Release 0.4.0: PostgreSQL resources have settings and followers, and their copies report details; owed stops,
     /// probes and flapping are recorded; there is a two-node mode.
     pub const FOURTH: Self = Self(4);
+    /// Release 0.5.0: the history of replicated copies is recorded, and PostgreSQL copies report outside writes and their
+    /// readiness.
+    pub const FIFTH: Self = Self(5);
     /// The level of this binary.
-    pub const PROGRAM: Self = Self::FOURTH;
+    pub const PROGRAM: Self = Self::FIFTH;
 
     /// Whether this is the level assumed for states and binaries that predate levels.
     pub fn is_first(&self) -> bool {
@@ -49,6 +52,7 @@ impl Level {
             Self::SECOND => "pkgctl 0.2.0".to_owned(),
             Self::THIRD => "pkgctl 0.3.0".to_owned(),
             Self::FOURTH => "pkgctl 0.4.0".to_owned(),
+            Self::FIFTH => "pkgctl 0.5.0".to_owned(),
             Self(later) => format!("the pkgctl that the other members run (level {later})"),
         }
     }
@@ -170,6 +174,7 @@ impl Command {
     /// member has reported support for the new level.
     pub fn level(&self) -> Level {
         match self {
+            Command::ChangeReplication { change: Change::Demoted { .. }, .. } => Level::FIFTH,
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
             Command::SetTwoNode { .. } => Level::FOURTH,

@@ -81,6 +81,9 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("duplicate_gone", Severity::Info),
     ("stop_owed", Severity::Critical),
     ("stop_confirmed", Severity::Info),
+    ("outside_writes", Severity::Critical),
+    ("outside_writes_gone", Severity::Info),
+    ("kept", Severity::Warning),
     ("uncontained", Severity::Warning),
     ("misconfigured", Severity::Warning),
     ("unready", Severity::Warning),
@@ -111,6 +114,7 @@ fn problem_of(kind: &str) -> Option<&'static str> {
         "uncontested" => Some("contested"),
         "duplicate_gone" => Some("duplicate"),
         "stop_confirmed" => Some("stop_owed"),
+        "outside_writes_gone" => Some("outside_writes"),
         _ => None,
     }
 }
@@ -321,6 +325,7 @@ mod tests {
             ("contested", "uncontested"),
             ("duplicate", "duplicate_gone"),
             ("stop_owed", "stop_confirmed"),
+            ("outside_writes", "outside_writes_gone"),
         ];
         let critical = EVENTS.iter().filter(|(_, severity)| *severity == Severity::Critical);
         assert!(critical.map(|(kind, _)| *kind).eq(ends.map(|(problem, _)| problem)));

@@ -130,9 +130,12 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
     all
 }
 
-/// Describes a node that could not take over from the running primary for lack of current data.
+/// Describes a node whose copy could not take over from the running primary.
 fn missing_copy(group: Group<'_>, node: NodeId) -> Option<String> {
-    let copy = group.primary().and(group.view(node)).filter(|copy| !copy.is_ready() || copy.problem.is_some())?;
+    let copy = group.primary().and(group.view(node))?;
+    if copy.is_ready() && copy.problem.is_none() {
+        return group.unready(node).map(|why| format!("the copy on {} is not ready: {why}", copy.node));
+    }
     let is_alone = group.listed().filter(|node| group.obstacle(*node).is_none()).count() < 2;
     let consequence = if is_alone { "running on a single copy, without failover: " } else { "" };
     Some(format!("{consequence}the copy on {} is {}", copy.node, copy.summary()))

@@ -104,6 +104,9 @@ impl<'s> Preflight<'_, 's> {
                 return Err(Obstacle::Unfit { why: format!("still has {lag} of replication lag") });
             }
         }
+        if let Some(why) = Group::of(state, entry).and_then(|group| group.disadvantage(node)) {
+            return Err(Obstacle::Unfit { why: format!("is not ready: {why}") });
+        }
         // A new definition that fails would fail again on the target, and delay the rollback.
         let is_unproven = |one: &&PackageEntry| {
             let progress = state.rollout_progress(&one.definition.name);

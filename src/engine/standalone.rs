@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::clip;
 use super::event::Event;
 use super::fence::{FenceAction, Fencing};
+use super::replication::Group;
 use super::state::{Cause, Cluster, DatagramKey, Node, State};
 use super::{ClusterId, LogIndex, NodeId, WallMillis, wording};
 pub use crate::engine::compat::in_standalone::*;
@@ -196,6 +197,9 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         events: state.events.clone(),
         ..State::default()
     };
+    for group in state.packages.values().filter_map(|entry| Group::of(state, entry)) {
+        next.change_copy_history(&group.entry.definition.name, |history| *history = group.standalone_history());
+    }
     next.containment.values_mut().for_each(|entry| entry.reports.clear());
     disown(&mut next, state, wall);
     if fence {

@@ -22,7 +22,7 @@ use super::operator::{ClientName, Operator};
 use super::outage::{Outage, ServiceProblems};
 use super::placement::readiness::Evidence;
 use super::reason::Reason;
-use super::replication::{Details, Replication};
+use super::replication::{CopyHistory, Details, Replication};
 use super::retry::Failures;
 use super::rollout::Rollout;
 use super::standalone::Standalone;
@@ -138,6 +138,9 @@ pub struct State {
     /// The further reports of PostgreSQL copies, from level 4 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_details: BTreeMap<PackageName, BTreeMap<NodeId, Details>>,
+    /// The facts that outlast the primary of a replicated resource, from level 5 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copy_history: BTreeMap<PackageName, CopyHistory>,
     /// Nodes on which a package may still be running without owning it, from level 4 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub owed_stops: BTreeMap<PackageName, BTreeMap<NodeId, OwedStop>>,

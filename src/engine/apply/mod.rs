@@ -9,6 +9,7 @@
 mod cluster;
 mod containment;
 mod contradiction;
+mod copy_history;
 mod everywhere;
 mod expire;
 mod fence;

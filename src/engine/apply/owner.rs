@@ -97,7 +97,11 @@ pub(super) fn release(
         return Err(Rejected::NotOwner { package: package.clone(), session });
     }
     let moving_to = owner.moving_to.clone();
-    let holder = step.member(owner.node)?;
+    let node = owner.node;
+    let holder = step.member(node)?;
+    if matches!(outcome, ReleaseOutcome::Failed { .. }) {
+        super::copy_history::failed(step.state, package, node);
+    }
     super::switchover::releasing(step, package, &holder, outcome);
     end_ownership(step, package, &holder, outcome, steps)?;
     let Some(switch) = moving_to else { return Ok(Reply::Done) };

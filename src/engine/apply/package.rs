@@ -225,6 +225,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.containment.remove(package);
     step.state.rollouts.remove(package);
     step.state.copy_details.remove(package);
+    step.state.copy_history.remove(package);
     step.state.replication.remove(package);
     step.state.switchovers.remove(package);
     step.state.ownerships.remove(package);
@@ -259,6 +260,9 @@ pub(super) fn run(step: &mut Step, package: &PackageName, node: Option<&NodeName
     entry.halted = None;
     entry.failing_since = None;
     entry.note_assignable(cause);
+    if before.0 == Desired::Halted && entry.owner.is_none() {
+        super::copy_history::restarted(step.state, package);
+    }
     step.record(NewEvent::new("run", why).package(package).node(node.cloned()));
     Ok(Reply::Done)
 }

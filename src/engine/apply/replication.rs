@@ -3,6 +3,7 @@
 use super::step::{NewEvent, Step, clip, listed};
 use crate::engine::replication::{
     Binding, Change, Claim, Content, CopyId, CopyReport, Group, Password, Rebuild, Replica, Replication, SyncState,
+    UNKNOWN_POSITION,
 };
 use crate::engine::state::Desired;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, State};
@@ -30,7 +31,16 @@ pub(super) fn change(
         return Err(Rejected::NodeNotListed { package: package.clone(), node: step.member(*node)? });
     }
     if let Change::Describe { node, details } = change {
-        step.state.copy_details.entry(package.clone()).or_default().insert(*node, (**details).clone());
+        super::copy_history::describe(step, package, *node, details);
+        return Ok(Reply::Done);
+    }
+    if let Change::Demoted { token, position } = change {
+        if group.primary().is_none_or(|claim| claim.binding.token != *token) {
+            return Err(refused(format!("this node is no longer the primary of '{package}'")));
+        }
+        step.state.change_copy_history(package, |history| {
+            history.final_position = Some(position.unwrap_or(UNKNOWN_POSITION))
+        });
         return Ok(Reply::Done);
     }
     // R7.
@@ -46,6 +56,7 @@ pub(super) fn change(
     if let Some((what, node, why)) = event {
         stored.revision = step.index;
         step.record(NewEvent::new(what, why).package(package).node(step.name(node)));
+        super::copy_history::changed(step.state, package, change);
     }
     step.state.replication.insert(package.clone(), stored);
     Ok(Reply::Done)
@@ -69,8 +80,8 @@ impl Draft<'_> {
             Change::Claim { binding, copy, dataset } => self.claim(*binding, *copy, *dataset),
             Change::Join { node, copy, following, rebuilt } => self.join(*node, *copy, *following, *rebuilt),
             Change::Resume { binding, copy } => self.resume(*binding, *copy),
-            // The details are stored outside the `Replication`.
-            Change::Describe { .. } => Ok(None),
+            // These are stored outside the `Replication`.
+            Change::Describe { .. } | Change::Demoted { .. } => Ok(None),
             Change::Admit { node } => self.admit(*node),
             Change::Drop { node, is_unfit, why } => self.drop_copy(*node, *is_unfit, why),
             Change::Rebuild { node, replace } => self.rebuild(*node, *replace),
@@ -110,6 +121,12 @@ impl Draft<'_> {
                  halt the package and add --accept-loss, which discards those writes"
             ));
         }
+        if !accept_loss && group.was_stale(node) && group.content(node) != Content::Empty {
+            return Err(format!(
+                "the copy on {name} was stale before force-standalone, and may lack writes; to use it anyway, add \
+                 --accept-loss, which discards those writes"
+            ));
+        }
         if let Some(owner) = &group.entry.owner {
             return Err(format!(
                 "'{package}' is active on {}; run `pkgctl halt {package}` first",
@@ -133,7 +150,7 @@ impl Draft<'_> {
         self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..Replica::default() });
         self.stored.password.get_or_insert_with(|| Password(clip(&password.0)));
         (self.stored.dataset, self.stored.claim, self.stored.floor) = (None, None, 0);
-        let loss = if has_served { "; writes that it lacks are lost" } else { "" };
+        let loss = if has_served || group.was_stale(node) { "; writes that it lacks are lost" } else { "" };
         Ok(Some(("seeded", node, format!("the copy on {name} is the origin of all others{loss}"))))
     }
 
@@ -226,7 +243,9 @@ impl Draft<'_> {
                 "only PostgreSQL and DRBD copies can be rebuilt; other services resynchronize themselves".to_owned()
             );
         }
-        let primary = self.name(self.primary()?.node);
+        // A conflict keeps the last primary from starting (R16).
+        let waiting = self.stored.claim.filter(|_| replace && self.group.history().conflicts.contains(&node));
+        let primary = self.name(waiting.map_or_else(|| self.primary(), Ok)?.node);
         self.check_expendable(node)?;
         if !replace && copy.state != SyncState::Stale {
             return Err(format!("the copy on {name} is not stale"));
@@ -296,6 +315,7 @@ fn follower_problem(state: &State, new: &Package, database: &PostgresqlResource)
 pub(super) fn redefine(state: &mut State, new: &Package) {
     if state.packages.get(&new.name).is_some_and(|entry| is_other_service(&entry.definition, new)) {
         state.copy_details.remove(&new.name);
+        state.copy_history.remove(&new.name);
         state.replication.remove(&new.name);
     }
 }

@@ -112,6 +112,9 @@ pub(crate) fn verdict(state: &State, entry: &PackageEntry, node: NodeId) -> Verd
     if let Some(copy) = Group::of(state, entry).and_then(|group| group.view(node)).filter(|copy| !copy.promotable) {
         return failing(Cause::Replica, format!("its copy is {}", copy.summary()));
     }
+    if let Some(why) = Group::of(state, entry).and_then(|group| group.unready(node)) {
+        return failing(Cause::Replica, why);
+    }
     match state.probed(package, node).filter(|probed| probed.revision == entry.revision) {
         None => unknown(Cause::NotProbed, "the node has not probed this definition"),
         Some(Probed { fence_failure: Some(why), .. }) => failing(Cause::Fence, why.clone()),

@@ -13,6 +13,7 @@ use crate::engine::occupancy::Load;
 use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, no_ping, stays, unreached};
 use crate::engine::preflight::is_reserved;
 use crate::engine::reason::{Reason, unheard};
+use crate::engine::replication::Group;
 use crate::engine::retry::{Failures, is_over};
 use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
 use crate::engine::{Command, Level, NodeId, SessionId, WallMillis};
@@ -22,6 +23,9 @@ use crate::package::{Millis, NodeName, PackageName, Preference};
 const PINGS_SETTLE: Millis = Millis::from_secs(4);
 /// How long the preferred node or the owner is awaited after every-node resources became healthy on another node.
 const HEALTH_GRACE: Millis = Millis(1000);
+
+/// How long a start after a halt waits for the last primary's node to be ready.
+const LAST_PRIMARY_WITHIN: Millis = Millis(10_000);
 
 /// How long placement waits for a node to return after its session has ended.
 const RETURNS_WITHIN: Millis = Millis(5_000);
@@ -265,7 +269,9 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             plan.notes.push(Note { package: name.clone(), why });
             continue;
         }
-        if let Some(node) = still_starting(entry, &placement, seen.wall) {
+        let last_primary = Group::of(state, entry).and_then(Group::first_after_halt);
+        let starting = last_primary.and_then(|node| starting_primary(draft, entry, &placement, node));
+        if let Some(node) = starting.or_else(|| still_starting(entry, &placement, seen.wall)) {
             let why = format!(
                 "the every-node resources are starting on {node}; the package starts on a node where they are up"
             );
@@ -285,7 +291,7 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
                 draft.occupancy.put(entry, to.node);
                 if present.on(to.node).bears(entry, state.capacities.get(&to.node)).is_ok() {
                     present.put(entry, to.node);
-                    plan.decisions.push(assign(name, entry, to));
+                    plan.decisions.push(assign(name, entry, to, last_primary == Some(to.node)));
                 } else {
                     let why = format!("waiting for other packages to stop on {} before starting there", to.name);
                     plan.notes.push(Note { package: name.clone(), why });
@@ -324,6 +330,20 @@ fn awaited<'p>(draft: &Draft<'_>, entry: &PackageEntry, placement: &'p Placement
     placement.ruled_out.iter().find(comes).map(|ruled| &ruled.name)
 }
 
+/// The last primary of a halted package, while its node or its copy is only starting.
+fn starting_primary<'s>(
+    draft: &Draft<'s>,
+    entry: &PackageEntry,
+    placement: &Placement,
+    node: NodeId,
+) -> Option<&'s NodeName> {
+    let name = &draft.state.nodes.get(&node)?.name;
+    let is_starting = placement.candidates.iter().any(|to| to.node == node && to.is_coming)
+        || placement.ruled_out.iter().any(|ruled| ruled.name == *name && ruled.obstacle == Obstacle::Arriving);
+    let since = entry.unowned.as_ref()?.since;
+    (is_starting && !is_over(LAST_PRIMARY_WITHIN, since, draft.seen.wall)).then_some(name)
+}
+
 /// A node that is worth waiting for because its every-node resources are starting for the first time. The wait lasts
 /// for their start timeout if no node is healthy, and is brief if a less preferred node already is.
 fn still_starting<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -> Option<&'p NodeName> {
@@ -341,13 +361,14 @@ fn is_newly_healthy(entry: &PackageEntry, node: NodeId, now: WallMillis) -> bool
     entry.every_node.get(&node).is_some_and(|report| !is_over(HEALTH_GRACE, report.since, now))
 }
 
-fn assign(name: &PackageName, entry: &PackageEntry, to: &Candidate) -> Decision {
+fn assign(name: &PackageName, entry: &PackageEntry, to: &Candidate, was_primary: bool) -> Decision {
     let preferred = entry.definition.nodes.first() == Some(&to.name);
     let node = to.name.clone();
     let why = match entry.definition.wishes.placement {
         _ if !entry.definition.wishes.with.is_empty() => {
             Reason::Follows { node, with: entry.definition.wishes.with[0].clone() }
         }
+        _ if was_primary => format!("{node} was the primary before the halt").into(),
         placement @ (Preference::Fewest | Preference::Free) => Reason::Wished { node, placement },
         Preference::Listed if preferred => Reason::Preferred { node },
         Preference::Listed => Reason::FirstEligible { node },

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopyId, Group, Role, SyncState};
+use super::{CopyId, Group, Role, StopPlan, SyncState};
 use crate::engine::{Level, NodeId, Token};
 use crate::package::kind::{PostgresqlResource, Replicated};
 
@@ -40,6 +40,18 @@ pub struct Guidance {
     pub(crate) is_resuming: bool,
     /// While resuming, the WAL end of each other running in-sync copy; `None` until that copy has reported it.
     pub(crate) standby_wal: Vec<Option<WalEnd>>,
+    /// The id that the log names for this copy, and a position that it had replayed if it is in sync.
+    #[serde(default)]
+    pub(crate) copy: Option<CopyId>,
+    #[serde(default)]
+    pub(crate) floor: u64,
+    #[serde(default)]
+    pub(crate) stop: StopPlan,
+    /// The highest recorded timeline, and whether a seed with `--accept-loss` must start one above it (R17).
+    #[serde(default)]
+    pub(crate) timeline: u32,
+    #[serde(default)]
+    pub(crate) is_timeline_abandoned: bool,
 }
 
 /// The end of a copy's WAL, read during the ownership `token`.
@@ -67,6 +79,61 @@ pub struct Details {
     pub(crate) wal_directory: Option<String>,
     pub(crate) wal_end: Option<WalEnd>,
     pub(crate) warnings: Vec<Warning>,
+    /// The timeline on which the copy was last a primary. This and the following fields need level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) timeline: Option<u32>,
+    /// The copy is kept stopped, because a server that pkgctl did not start has committed to it (R16).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_outside_writes: bool,
+    /// Former data directories with commits that the primary lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) shortfalls: Vec<Shortfall>,
+}
+
+/// A reason why a complete copy could not serve clients. It never changes the in-sync set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Shortfall {
+    /// The filesystem of this directory is nearly full.
+    Space { directory: String },
+    /// A database that allows connections has refused one.
+    Connection { database: String, error: String },
+}
+
+impl Details {
+    /// Omits the fields that a member at `level` would not store.
+    pub(crate) fn at_level(self, level: Level) -> Self {
+        if level >= Level::FIFTH {
+            return self;
+        }
+        Self { timeline: None, has_outside_writes: false, kept: Vec::new(), shortfalls: Vec::new(), ..self }
+    }
+}
+
+impl Shortfall {
+    fn is_like(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Space { .. }, Self::Space { .. }) => true,
+            (Self::Connection { database, .. }, Self::Connection { database: other, .. }) => database == other,
+            (Self::Space { .. } | Self::Connection { .. }, _) => false,
+        }
+    }
+
+    fn warning(&self, critical: bool) -> Warning {
+        match self {
+            Self::Space { directory } => {
+                Warning::new(critical, format!("the disk of {directory} is nearly full"), "free some space")
+            }
+            Self::Connection { database, error } => Warning::new(
+                critical,
+                format!("the database '{database}' refuses connections: {error}"),
+                "install its locale and libraries on that node, and allow the database's user to connect to it over the \
+                 Unix socket",
+            ),
+        }
+    }
 }
 
 /// A risk that does not keep a copy from replicating.
@@ -112,7 +179,8 @@ impl<'s> Group<'s> {
         self.details(self.primary()?.node)
     }
 
-    pub(crate) fn guidance(self, me: NodeId) -> Option<Guidance> {
+    /// `is_leaving`: this node's keeper is shutting down.
+    pub(crate) fn guidance(self, me: NodeId, is_leaving: bool) -> Option<Guidance> {
         let primary = self.primary_details();
         let has_slot = |name: &String| primary.is_some_and(|primary| primary.slots.contains(name));
         let can_take_over = |node: NodeId| {
@@ -132,7 +200,40 @@ impl<'s> Group<'s> {
             has_standby: is_managed && self.in_sync().any(can_take_over),
             slot: self.copy(me).id.map(slot_name).filter(has_slot),
             wal_directory: primary.and_then(|primary| primary.wal_directory.clone()),
+            copy: self.copy(me).id,
+            floor: self.stored.floor,
+            stop: self.stop_plan(me, is_leaving),
+            timeline: self.history().timeline,
+            is_timeline_abandoned: self.history().is_timeline_abandoned,
         })
+    }
+
+    fn shortfalls(self, node: NodeId) -> &'s [Shortfall] {
+        self.details(node).filter(|_| self.runs_copy(node)).map_or(&[], |details| &details.shortfalls)
+    }
+
+    fn has_shortfall(self, node: NodeId, shortfall: &Shortfall) -> bool {
+        self.shortfalls(node).iter().any(|other| other.is_like(shortfall))
+    }
+
+    /// If every copy refuses a connection, the cause may be a client rule that only excludes the check.
+    fn is_critical(self, shortfall: &Shortfall) -> bool {
+        let is_running = |node: &NodeId| self.runs_copy(*node) && self.reported_role(*node) != Role::Stopped;
+        matches!(shortfall, Shortfall::Space { .. })
+            || self.listed().filter(is_running).any(|node| !self.has_shortfall(node, shortfall))
+    }
+
+    /// Why the copy could not serve clients although its data is complete.
+    pub(crate) fn unready(self, node: NodeId) -> Option<String> {
+        let shortfall = self.shortfalls(node).iter().find(|it| self.is_critical(it))?;
+        Some(shortfall.warning(true).what)
+    }
+
+    /// Why a switchover to this copy would make matters worse.
+    pub(crate) fn disadvantage(self, node: NodeId) -> Option<String> {
+        let primary = self.primary()?.node;
+        let shortfall = self.shortfalls(node).iter().find(|it| !self.has_shortfall(primary, it))?;
+        Some(shortfall.warning(true).what)
     }
 
     /// The primary's slots that would not survive a failover to this node.
@@ -152,6 +253,11 @@ impl<'s> Group<'s> {
             return is_outdated.then(|| Warning::new(false, what, remedy)).into_iter().collect();
         };
         let mut warnings = own.warnings.clone();
+        warnings.extend(own.shortfalls.iter().map(|it| it.warning(self.is_critical(it))));
+        warnings.extend(own.kept.iter().map(|directory| {
+            let what = format!("{directory} has commits that the primary lacks");
+            Warning::new(false, what, "start a server on that directory to recover them, and then delete it")
+        }));
         let is_comparable = |primary: &&Details| !primary.fingerprints.is_empty() && !own.fingerprints.is_empty();
         let Some(primary) = self.primary_details().filter(is_comparable).filter(|_| !self.is_follower(node)) else {
             return warnings;

@@ -1,14 +1,15 @@
 //! Replicated resources: which copies are in sync, and which one is the primary. From level 3 on.
 //!
 //! The invariant (I7) is that a promoted copy has every acknowledged write. docs/internals/replication.md states the rules
-//! R1 to R14 that the comments refer to.
+//! R1 to R17 that the comments refer to.
 //!
 //! - This file: the stored state, and which copies may be promoted. `engine::apply::replication` changes it.
 //! - `orders`: what an agent asks of its copy. `observation`: what the copy reports.
 //! - `monitor`: the entries that follow from an observation. `view`: the status of each copy.
-//! - `details`: the configuration, slots and warnings of PostgreSQL copies.
+//! - `details`: the configuration, slots and warnings of PostgreSQL copies. `history`: the facts that outlast a primary.
 
 mod details;
+mod history;
 mod monitor;
 mod observation;
 mod orders;
@@ -20,7 +21,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::details::{Details, Guidance, Warning};
-pub(crate) use self::details::{SLOT_PREFIX, WalEnd, slot_name};
+pub(crate) use self::details::{SLOT_PREFIX, Shortfall, WalEnd, slot_name};
+pub use self::history::CopyHistory;
+pub(crate) use self::history::{StopPlan, UNKNOWN_POSITION, outside_writes_advice};
 pub use self::monitor::Monitor;
 pub(crate) use self::monitor::promotion_blocker;
 pub use self::observation::{Barrier, Binding, Content, CopyReport, Follower, Observation, Positions, Role};
@@ -142,6 +145,8 @@ pub enum Change {
     Resume { binding: Binding, copy: CopyId },
     /// The rest of a node's report.
     Describe { node: NodeId, details: Box<Details> },
+    /// The end of the primary's WAL after a planned stop, or none if it was killed (R15). It neither names nor raises the revision.
+    Demoted { token: Token, position: Option<u64> },
 }
 
 /// A package's replication, with the facts that its rules depend on.
@@ -205,7 +210,7 @@ impl<'s> Group<'s> {
         self.members().filter(move |node| self.copy(*node).state == SyncState::InSync)
     }
 
-    fn content(self, node: NodeId) -> Content {
+    pub(crate) fn content(self, node: NodeId) -> Content {
         self.stored.reports.get(&node).map(|report| report.content).unwrap_or_default()
     }
 
@@ -245,6 +250,8 @@ impl<'s> Group<'s> {
             _ if self.is_follower(node) && self.in_sync().any(|other| !self.is_follower(other)) => {
                 "is an asynchronous follower"
             }
+            _ if self.has_outside_writes(node) => "has commits that were made outside pkgctl",
+            _ if let Some(why) = self.conflict() => return Some(format!("must not start, because {why}")),
             (SyncState::Stale, _) => "has no current copy of the data",
             (SyncState::Joining, ReplicationMode::Sync) => "has a copy that is not in sync yet",
             (_, ReplicationMode::Sync) if self.is_replaced(node, content) => "has lost its in-sync copy of the data",
@@ -303,9 +310,21 @@ impl<'s> Group<'s> {
                      `{seed}`"
                 ));
             }
+            if let Some(node) =
+                self.listed().find(|node| self.was_stale(*node) && self.content(*node) != Content::Empty)
+            {
+                return Some(format!(
+                    "the copy on {} was stale before force-standalone; choose the node whose data to keep with `{seed}`, \
+                     and add --accept-loss for a stale copy",
+                    self.state.name_of(node)
+                ));
+            }
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
             let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
             return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
+        }
+        if let Some(why) = self.conflict() {
+            return Some(why);
         }
         let problem = |node: NodeId| {
             let eligibility = self.state.nodes.get(&node).and_then(|it| self.entry.eligibility.get(&it.name));

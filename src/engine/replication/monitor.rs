@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState};
+use super::{
+    Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState,
+    UNKNOWN_POSITION,
+};
 use crate::engine::apply::clip;
 use crate::engine::backoff::Backoff;
 use crate::engine::{Command, Level, NodeId, State, VoterTime};
@@ -12,7 +15,9 @@ use crate::package::kind::ReplicationMode;
 
 /// Interval of the primary's reports of floor and lag.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
-/// Limits the entries for a changing activity, such as the progress of a clone.
+/// A lag that changes by this much, and by half of its value, is reported sooner.
+const LAG_STEP_BYTES: u64 = 1 << 20;
+/// Limits the entries for a changing lag or activity, such as the progress of a clone.
 const ACTIVITY_EVERY: Duration = Duration::from_secs(1);
 /// Each join of a flapping copy stalls commits, so the pause before it doubles.
 const JOIN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
@@ -35,6 +40,8 @@ struct Progress {
     /// The latest reading that was evaluated.
     reading: u64,
     flushed: u64,
+    /// It outlasts the connection, because the lag of a disconnected copy keeps growing.
+    replayed: Option<u64>,
     /// The times of the first and the latest of consecutive readings without progress. Only readings count, because a hung
     /// primary delivers none, and dropping its healthy replica would prevent the failover.
     stalled: Option<(VoterTime, VoterTime)>,
@@ -152,11 +159,13 @@ impl Monitor {
         positions: &Positions,
         now: VoterTime,
     ) -> Option<Change> {
-        if self.progress_reported.is_some_and(|at| now.since(at) < PROGRESS_EVERY) {
-            return None;
+        let mut replayed = BTreeMap::new();
+        for node in others {
+            let id = group.copy(*node).id?;
+            let progress = self.progress.entry(id).or_default();
+            progress.replayed = positions.followers.get(&id).map(|it| it.replayed).or(progress.replayed);
+            replayed.insert(*node, progress.replayed?);
         }
-        let replayed = |node: &NodeId| Some((*node, positions.followers.get(&group.copy(*node).id?)?.replayed));
-        let replayed: BTreeMap<NodeId, u64> = others.iter().map(replayed).collect::<Option<_>>()?;
         // Replayed positions are ends of records. A flushed one can be within a record that is never completed.
         let floor = replayed.values().copied().min().unwrap_or(positions.recoverable).min(positions.current);
         let asynchronous = group.listed().filter(|node| group.is_follower(*node));
@@ -167,6 +176,14 @@ impl Monitor {
             .chain(asynchronous)
             .map(|(node, at)| (node, positions.current.saturating_sub(at)))
             .collect();
+        let has_jumped = lags.iter().any(|(node, lag)| {
+            let stored = group.copy(*node).lag.unwrap_or_default();
+            lag.abs_diff(stored) >= LAG_STEP_BYTES.max(stored / 2)
+        });
+        let interval = if has_jumped { ACTIVITY_EVERY } else { PROGRESS_EVERY };
+        if self.progress_reported.is_some_and(|at| now.since(at) < interval) {
+            return None;
+        }
         self.progress_reported = Some(now);
         let is_news = floor > group.stored.floor || lags.iter().any(|(node, lag)| group.copy(*node).lag != Some(*lag));
         is_news.then_some(Change::Progress { floor, lags })
@@ -244,6 +261,7 @@ fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> 
     let why = match group.is_replaced(me, seen.content) {
         true if group.mode == ReplicationMode::Async => "it has restarted",
         true => "its data was wiped, replaced or outdated",
+        false if group.has_outside_writes(me) => "it has commits that were made outside pkgctl",
         false if is_reverted(group, seen) => "its data was reverted to an older state",
         // With `min_copies`, the primary would wait for this copy for ever.
         false if group.manages_files && seen.needs_rebuild && primary.is_some() => "it cannot follow the primary",
@@ -270,10 +288,14 @@ fn claim(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
     let binding = seen.binding.filter(|binding| group.token() == Some(binding.token))?;
     let Content::Data { dataset, id: Some(copy) } = seen.content else { return None };
     let is_direct = starts_directly(group, seen);
-    let is_ready = (seen.role == Role::Replica || is_direct) && seen.positions.as_ref()?.current >= group.stored.floor;
+    let position = seen.positions.as_ref()?.current;
+    let required = group.required_handover(me).map_or(0, |(_, position)| position).max(group.stored.floor);
+    let is_ready = (seen.role == Role::Replica || is_direct) && position >= required;
     let is_claimed = group.primary().is_some_and(|claim| claim.binding == binding);
     let was_primary = group.stored.claim.is_some_and(|claim| claim.node == me);
-    let change = match is_direct && was_primary && group.state.level >= Level::FOURTH {
+    // The replicas lack what was written while the package was halted, so they must not stay in sync.
+    let has_moved_ahead = group.history().final_position.is_some_and(|end| position > end);
+    let change = match is_direct && was_primary && !has_moved_ahead && group.state.level >= Level::FOURTH {
         true => Change::Resume { binding, copy },
         false => Change::Claim { binding, copy, dataset },
     };
@@ -291,8 +313,27 @@ pub(crate) fn promotion_blocker(
     // The log may still say that the node is empty when it has just created the data set.
     let refusal = group.refusal(me, seen.content).filter(|_| seen.activity.is_none());
     let why = refusal.or_else(|| is_reverted(group, seen).then(|| "has a copy that was reverted".to_owned()));
+    let why = why.or_else(|| missing_handover(group, me, seen));
     let failure = seen.problem.clone().filter(|_| seen.role == Role::Stopped && !seen.is_in_use);
     why.map(|why| format!("{} {why}", state.name_of(me))).or(failure)
+}
+
+/// Why a candidate yields to the last primary (R15). The text follows the node's name.
+fn missing_handover(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<String> {
+    let (primary, required) = group.required_handover(me)?;
+    let positions = seen.positions.as_ref().filter(|it| it.is_replay_idle && seen.binding.is_some())?;
+    let primary = group.state.name_of(primary);
+    match required.saturating_sub(positions.current) {
+        0 => None,
+        _ if required == UNKNOWN_POSITION => Some(format!(
+            "may lack commits, because {primary} did not stop gracefully, so {primary} remains the primary"
+        )),
+        missing => Some(format!(
+            "did not receive the last {} kB of WAL in time, so {primary} remains the primary; retry once the lag is lower, \
+             or raise stop_timeout",
+            missing.div_ceil(1000)
+        )),
+    }
 }
 
 impl Group<'_> {

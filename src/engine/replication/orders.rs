@@ -60,6 +60,13 @@ pub struct Member {
     pub id: CopyId,
 }
 
+impl Orders {
+    /// Whether this copy has been chosen as the origin, and has not been promoted yet.
+    pub(crate) fn is_seed(&self) -> bool {
+        self.dataset.is_none() && self.state == Some(SyncState::InSync)
+    }
+}
+
 /// The orders for a node; none if the package has no replicated resource.
 pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders> {
     let group = Group::of(state, state.packages.get(package)?)?;
@@ -110,7 +117,7 @@ pub(crate) fn controller_orders(state: &State, package: &PackageName, me: NodeId
 }
 
 impl Group<'_> {
-    fn reported_role(self, node: NodeId) -> Role {
+    pub(super) fn reported_role(self, node: NodeId) -> Role {
         self.stored.reports.get(&node).map(|report| report.role).unwrap_or_default()
     }
 

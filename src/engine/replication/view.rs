@@ -19,7 +19,7 @@ pub struct ReplicaView {
     pub status: ReplicaStatus,
     /// Whether its data permits a failover to it.
     pub promotable: bool,
-    /// How far its replay is behind the primary, measured every 10 s.
+    /// How far its replay is behind the primary, including WAL that it has not received.
     pub lag_bytes: Option<u64>,
     /// A long operation in progress.
     pub activity: Option<String>,
@@ -153,6 +153,7 @@ impl Group<'_> {
             _ if content == Content::Empty && (self.manages_files || !self.stored.copies.contains_key(&id)) => {
                 ReplicaStatus::Empty
             }
+            _ if self.was_stale(id) || self.has_outside_writes(id) => ReplicaStatus::Stale,
             _ if !self.is_seeded() => ReplicaStatus::Unseeded,
             _ if self.is_foreign(id, content) && !is_being_replaced => ReplicaStatus::Foreign,
             _ if self.is_replaced(id, content) => ReplicaStatus::Stale,

@@ -7,6 +7,7 @@ use super::*;
 use crate::engine::VoterTime;
 use crate::engine::replication::{
     Binding, Change, Content, CopyId, CopyReport, Follower, Monitor, Observation, Password, Positions, Role, orders,
+    promotion_blocker,
 };
 use crate::engine::view::{StateWord, package_view};
 
@@ -118,6 +119,60 @@ fn the_last_copy_in_sync_cannot_be_removed_unlisted_or_overridden_silently() {
     log.say(log.seed(1, true));
     log.assign(1);
     assert!(orders(&log.state, &p1(), log.nodes[0]).unwrap().rebuild.is_some_and(|rebuild| rebuild.replace));
+}
+
+#[test]
+fn force_standalone_remembers_a_stale_copy() {
+    for is_in_sync in [false, true] {
+        let mut log = Log::with_database();
+        log.say(Command::RaiseLevel { to: crate::engine::Level::FIFTH });
+        log.say(log.seed(1, false));
+        let token = log.assign(1);
+        log.say(log.change(Change::Claim { binding: Binding { token, id: 1 }, copy: CopyId(1), dataset: 7 }));
+        if is_in_sync {
+            let (node, following) = (log.nodes[0], log.state.replication[&p1()].claim.unwrap().index);
+            log.say(log.change(Change::Join { node, copy: CopyId(2), following, rebuilt: LogIndex(0) }));
+            log.say(log.change(Change::Admit { node }));
+        }
+        let mut log = gone_standalone(&log);
+        if !is_in_sync {
+            let refusal = log.refused(log.seed(0, false)).to_string();
+            assert!(refusal.contains("was stale") && refusal.contains("--accept-loss"), "{refusal}");
+        }
+        log.say(log.seed(0, !is_in_sync));
+        assert!(log.state.copy_history.values().all(|history| history.stale.is_empty()));
+    }
+}
+
+#[test]
+fn a_target_needs_the_final_position_only_while_the_last_primary_can_resume() {
+    let mut log = Log::with_database();
+    log.say(Command::RaiseLevel { to: crate::engine::Level::FIFTH });
+    let token = log.promote_first();
+    let (target, following) = (log.nodes[1], log.state.replication[&p1()].claim.unwrap().index);
+    log.say(log.change(Change::Join { node: target, copy: CopyId(2), following, rebuilt: LogIndex(0) }));
+    log.say(log.change(Change::Admit { node: target }));
+    log.say(log.change(Change::Demoted { token, position: Some(100) }));
+    log.release(0, token, ReleaseOutcome::Stopped);
+    let token = log.assign(1);
+    let claims = |state: &State, current| {
+        let seen = Observation {
+            role: Role::Replica,
+            content: Content::Data { dataset: 7, id: Some(CopyId(2)) },
+            binding: Some(Binding { token, id: 2 }),
+            positions: Some(Positions { current, is_replay_idle: true, ..Positions::default() }),
+            ..Observation::default()
+        };
+        let commands = Monitor::default().decide(state, (&p1(), target), &seen, VoterTime(0), || unreachable!());
+        let claims =
+            commands.iter().any(|it| matches!(it, Command::ChangeReplication { change: Change::Claim { .. }, .. }));
+        assert_eq!(promotion_blocker(state, &p1(), target, &seen).is_none(), claims);
+        claims
+    };
+    assert!(claims(&log.state, 100) && !claims(&log.state, 99));
+    let primary = log.nodes[0];
+    log.state.sessions.retain(|_, session| session.node != primary);
+    assert!(claims(&log.state, 99));
 }
 
 #[test]

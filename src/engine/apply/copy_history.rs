@@ -1,0 +1,84 @@
+//! Records the history of a package's copies, and the events for data that pkgctl keeps. Nothing is stored before level 5.
+
+use super::step::{NewEvent, Step, clip};
+use crate::engine::replication::{Change, CopyHistory, Details, Group, outside_writes_advice};
+use crate::engine::{NodeId, State};
+use crate::package::PackageName;
+
+/// Called after `change` has changed the claim or the copies.
+pub(super) fn changed(state: &mut State, package: &PackageName, change: &Change) {
+    let is_database = state.packages.get(package).and_then(|entry| Group::of(state, entry)?.database()).is_some();
+    state.change_copy_history(package, |history| match change {
+        Change::Seed { accept_loss, .. } => {
+            let is_timeline_abandoned = is_database && (*accept_loss || history.is_timeline_abandoned);
+            *history = CopyHistory { timeline: history.timeline, is_timeline_abandoned, ..CopyHistory::default() };
+        }
+        Change::Claim { .. } | Change::Resume { .. } => {
+            history.final_position = None;
+            history.was_halted = false;
+            history.conflicts.clear();
+        }
+        // A controller of an earlier release reports no timeline.
+        Change::Join { .. } => history.is_timeline_abandoned = false,
+        Change::Rebuild { node, .. } => drop(history.conflicts.remove(node)),
+        Change::Admit { .. }
+        | Change::Drop { .. }
+        | Change::Progress { .. }
+        | Change::Report { .. }
+        | Change::Describe { .. }
+        | Change::Demoted { .. } => {}
+    });
+}
+
+/// Stores a copy's details.
+pub(super) fn describe(step: &mut Step, package: &PackageName, node: NodeId, details: &Details) {
+    let stored = step.state.copy_details.entry(package.clone()).or_default();
+    let before = stored.insert(node, details.clone()).unwrap_or_default();
+    let claimant = last_primary(step.state, package);
+    step.state.change_copy_history(package, |history| {
+        if let Some(timeline) = details.timeline.filter(|timeline| *timeline > history.timeline) {
+            history.timeline = timeline;
+            history.is_timeline_abandoned &= claimant != Some(node);
+        }
+        if !details.has_outside_writes {
+            history.conflicts.remove(&node);
+        } else if !before.has_outside_writes && history.was_halted {
+            history.conflicts.insert(node);
+        }
+    });
+    let name = step.state.name_of(node);
+    let mut events = Vec::new();
+    if details.has_outside_writes && !before.has_outside_writes {
+        let advice = outside_writes_advice(package.as_str(), &name);
+        let why = format!("the copy on {name} has commits that were made outside pkgctl, and is kept; {advice}");
+        events.push(NewEvent::new("outside_writes", why));
+    }
+    if before.has_outside_writes && !details.has_outside_writes {
+        events.push(NewEvent::new("outside_writes_gone", format!("the copy on {name} was adopted or replaced")));
+    }
+    for directory in details.kept.iter().filter(|directory| !before.kept.contains(directory)) {
+        let why = format!("commits that the primary lacks are kept in {} on {name}", clip(directory));
+        events.push(NewEvent::new("kept", why));
+    }
+    for event in events {
+        step.record(event.package(package).node(step.name(node)));
+    }
+}
+
+/// A halted package is told to run.
+pub(super) fn restarted(state: &mut State, package: &PackageName) {
+    if last_primary(state, package).is_some() {
+        state.change_copy_history(package, |history| history.was_halted = true);
+    }
+}
+
+/// Once the last primary has failed, any in-sync copy may take over (R15).
+pub(super) fn failed(state: &mut State, package: &PackageName, node: NodeId) {
+    if last_primary(state, package) == Some(node) {
+        state.change_copy_history(package, |history| history.final_position = None);
+    }
+}
+
+fn last_primary(state: &State, package: &PackageName) -> Option<NodeId> {
+    Some(state.replication.get(package)?.claim?.node)
+}

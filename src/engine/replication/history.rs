@@ -1,0 +1,176 @@
+//! The facts that outlast a primary: where its WAL ended, which timelines exist, and which copies were stale. From level 5 on.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CopyId, Group};
+use crate::engine::placement::{accepts, eligible, no_link, no_ping};
+use crate::engine::reason::Reason;
+use crate::engine::state::Phase;
+use crate::engine::supervisor::reason_to_stop;
+use crate::engine::{Level, NodeId, State};
+use crate::package::kind::ReplicationMode;
+use crate::package::{Millis, NodeName, PackageName};
+
+/// The share of `stop_timeout` that one wait of a stopping copy may take.
+const WAITS_PER_STOP: u64 = 5;
+const SHUTDOWN_WAIT_MAX: Millis = Millis::from_secs(15);
+const ARCHIVE_WAIT_MAX: Millis = Millis::from_secs(30);
+
+/// The final position of a primary that was killed. No other copy reaches it.
+pub(crate) const UNKNOWN_POSITION: u64 = u64::MAX;
+
+/// The history of one package's copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CopyHistory {
+    /// The end of the last primary's WAL after a planned stop, until the next claim or a failure of that primary (R15).
+    pub(crate) final_position: Option<u64>,
+    /// The package was halted, and no copy has been promoted since.
+    pub(crate) was_halted: bool,
+    /// The copies that were found to have outside writes since then (R16).
+    pub(crate) conflicts: BTreeSet<NodeId>,
+    /// The highest timeline that a copy has had as a primary, even if it was promoted by hand.
+    pub(crate) timeline: u32,
+    /// A seed has abandoned that timeline, and its primary has not started a higher one yet.
+    pub(crate) is_timeline_abandoned: bool,
+    /// The nodes whose copies were not current at a force-standalone, until the next seed.
+    pub(crate) stale: BTreeSet<NodeName>,
+}
+
+static NO_HISTORY: CopyHistory = CopyHistory {
+    final_position: None,
+    was_halted: false,
+    conflicts: BTreeSet::new(),
+    timeline: 0,
+    is_timeline_abandoned: false,
+    stale: BTreeSet::new(),
+};
+
+/// How long a stopping copy waits for others. After a failure, it waits only briefly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StopPlan {
+    /// The copy that takes over, if it has been chosen. Otherwise the primary waits for its whole wait set.
+    pub target: Option<CopyId>,
+    /// For the replicas to catch up, while clients are still served.
+    pub catch_up: Millis,
+    /// For a running `archive_command`.
+    pub archive: Millis,
+    /// The stop is known to be caused by a failure, which explains unsent commits (R16).
+    pub is_failover: bool,
+}
+
+/// The operator's choices for a copy that has outside writes.
+pub(crate) fn outside_writes_advice(package: &str, node: &str) -> String {
+    format!(
+        "to adopt it, run `pkgctl halt {package}` and `pkgctl replica seed {package} --from {node} --accept-loss`, \
+         which sets the other copies aside; to set this copy aside, run `pkgctl replica rebuild {package} --node {node}`"
+    )
+}
+
+impl State {
+    /// Changes a package's history, and stores nothing if the result is empty.
+    pub(crate) fn change_copy_history(&mut self, package: &PackageName, change: impl FnOnce(&mut CopyHistory)) {
+        let mut history = self.copy_history.remove(package).unwrap_or_default();
+        change(&mut history);
+        if self.level >= Level::FIFTH && history != NO_HISTORY {
+            self.copy_history.insert(package.clone(), history);
+        }
+    }
+}
+
+impl<'s> Group<'s> {
+    pub(crate) fn history(self) -> &'s CopyHistory {
+        self.state.copy_history.get(&self.entry.definition.name).unwrap_or(&NO_HISTORY)
+    }
+
+    /// The history that a standalone cluster starts with. It has no record of the copies themselves.
+    pub(crate) fn standalone_history(self) -> CopyHistory {
+        let is_current = |node: NodeId| match self.mode {
+            ReplicationMode::Sync => self.in_sync().any(|other| other == node),
+            ReplicationMode::Async => self.members().any(|other| other == node),
+        };
+        let mut stale = self.history().stale.clone();
+        if self.stored.claim.is_some() {
+            let nodes = self.listed().filter(|node| !is_current(*node));
+            stale.extend(nodes.filter_map(|node| Some(self.state.nodes.get(&node)?.name.clone())));
+        }
+        CopyHistory { stale, timeline: self.history().timeline, ..CopyHistory::default() }
+    }
+
+    pub(crate) fn was_stale(self, node: NodeId) -> bool {
+        self.state.nodes.get(&node).is_some_and(|node| self.history().stale.contains(&node.name))
+    }
+
+    /// Whether the owner stops on request, as opposed to a failure or a shutdown.
+    pub(crate) fn is_stop_planned(self) -> bool {
+        let Some(owner) = &self.entry.owner else { return false };
+        let is_unreached = owner.moving_to.as_ref().is_some_and(|it| matches!(it.why, Reason::Unreached { .. }));
+        !is_unreached
+            && !self.state.is_going_away(owner.node)
+            && reason_to_stop(self.state, owner.node, self.entry).is_some()
+    }
+
+    pub(super) fn stop_plan(self, me: NodeId, is_leaving: bool) -> StopPlan {
+        let stop_timeout = self.entry.definition.replicated().map_or(0, |(resource, _)| resource.stop_timeout.0);
+        let share = Millis(stop_timeout / WAITS_PER_STOP);
+        let owner = self.entry.owner.as_ref().filter(|owner| owner.node == me);
+        let catch_up = match owner {
+            Some(_) if is_leaving || self.state.is_going_away(me) => share.min(SHUTDOWN_WAIT_MAX),
+            Some(_) if self.is_stop_planned() => share,
+            Some(_) | None => Millis(0),
+        };
+        let target = owner.and_then(|owner| self.copy(owner.moving_to.as_ref()?.to).id);
+        let is_stopping = owner.is_some_and(|owner| {
+            owner.moving_to.is_some() || self.entry.report.as_ref().is_some_and(|it| it.phase == Phase::Stopping)
+        });
+        StopPlan { target, catch_up, archive: share.min(ARCHIVE_WAIT_MAX), is_failover: is_stopping && catch_up.0 == 0 }
+    }
+
+    /// The last primary, if it has stopped and nothing keeps it from starting again.
+    fn resumable_primary(self) -> Option<NodeId> {
+        let (state, entry) = (self.state, self.entry);
+        let node = self.stored.claim.filter(|_| self.primary().is_none())?.node;
+        let can_resume = self.is_up(node)
+            && !state.is_going_away(node)
+            && !state.maintenance.nodes.contains_key(&node)
+            && eligible(entry, &state.nodes.get(&node)?.name).is_ok()
+            && accepts(state, entry, node).is_ok()
+            && no_link(state, entry, node).or_else(|| no_ping(state, entry, node)).is_none();
+        can_resume.then_some(node)
+    }
+
+    /// The last primary, and the position that `node` needs in order to be promoted instead of it (R15).
+    pub(super) fn required_handover(self, node: NodeId) -> Option<(NodeId, u64)> {
+        let position = self.history().final_position?;
+        Some((self.resumable_primary().filter(|primary| *primary != node)?, position))
+    }
+
+    /// After a halt, the last primary starts first: it has the final WAL, and an administrator may have worked on it.
+    pub(crate) fn first_after_halt(self) -> Option<NodeId> {
+        if !self.history().was_halted || !self.can_rebuild {
+            return None;
+        }
+        let has_failed =
+            |node: &NodeId| self.state.nodes.get(node).is_some_and(|it| self.entry.failures.contains_key(&it.name));
+        self.resumable_primary().filter(|node| !has_failed(node))
+    }
+
+    /// The adoption of a copy by a seed ends its outside writes.
+    pub(super) fn has_outside_writes(self, node: NodeId) -> bool {
+        self.stored.dataset.is_some() && self.details(node).is_some_and(|details| details.has_outside_writes)
+    }
+
+    /// Why no copy starts after a halt. A start would fork the data, so that adopting the outside writes would lose others (R16).
+    pub(super) fn conflict(self) -> Option<String> {
+        let node = self.listed().find(|node| self.history().conflicts.contains(node))?;
+        let (package, name) = (&self.entry.definition.name, self.state.name_of(node));
+        Some(format!(
+            "the copy on {name} has commits that were made outside pkgctl; adopt it with `pkgctl replica seed {package} \
+             --from {name} --accept-loss`, or set it aside with `pkgctl replica rebuild {package} --node {name}`"
+        ))
+    }
+}
