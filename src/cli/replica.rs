@@ -94,6 +94,9 @@ pub(super) async fn replica(client: &Client, out: &Out, verb: &ReplicaArgs) -> R
                 follow(client, out, package, started).await?;
             }
             let copies = copies(client, Some(package)).await?;
+            for warning in copies.iter().filter(|copy| copy.node == *from).flat_map(|copy| &copy.warnings) {
+                out.warn(&format!("{from}: {}; {}", warning.what, warning.remedy));
+            }
             out.value(&json!({"replicas": copies}));
             table(out, &copies);
             Ok(())

@@ -4,13 +4,17 @@ mod adoption;
 mod archiving;
 mod damage;
 mod disks;
+mod handover;
+mod manual_work;
 mod readers;
+mod readiness;
 mod rebuilds;
 mod replay;
+mod seeds;
 mod settings;
 mod since_17;
 mod starts;
-mod tools;
+pub mod tools;
 mod two_nodes;
 
 use std::fs;
@@ -18,6 +22,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use pkgctl::engine::Level;
 use pkgctl::lab::{CLIENT, Database, Direction, LabSpec, Moment, NodeProcess, Writer};
 use serde_json::Value;
 
@@ -63,7 +68,7 @@ fn cluster(profile: &str, adjust: fn(LabSpec) -> LabSpec) -> Option<(Bench, Data
     let lab = lab_of(adjust(LabSpec::new(PKGCTL, &NODES)).command(move |place| wrapper.on_node(place, agent(place))))?;
     let bench = Bench::founded_in(lab, &NODES, profile)?;
     NODES[1..].iter().for_each(|node| bench.join(node));
-    bench.until("the cluster is at level 4", || bench.cluster()["cluster"]["level"].as_u64() >= Some(4));
+    bench.until("the cluster is at the newest level", || bench.cluster()["cluster"]["level"] == Level::PROGRAM.0);
     Some((bench, database))
 }
 
@@ -84,6 +89,16 @@ impl Pair {
         let (bench, database) = cluster(profile, adjust)?;
         bench.run_definition(&definition(&bench, &database));
         Some(Self::serving(bench, database))
+    }
+
+    /// Admits every node and the client, through a rule of the package.
+    fn admitting_all(settings: &str) -> Option<Self> {
+        let (bench, database) = cluster("vm", |spec| spec)?;
+        let settings = format!("hba = ['host all all samenet trust']\n{settings}");
+        bench.run_definition(&database.definition("testpkg1", &NODES[..2], &settings));
+        until_copy(&bench, "n2", "replica", "in_sync");
+        let writer = database.start_writer(&bench.lab, &[Database::address()]).unwrap();
+        Some(Self { writer, bench, database })
     }
 
     /// Admits the client to a package that has been started.
@@ -245,7 +260,10 @@ fn routine_operations_keep_both_copies_and_all_writes() {
     }
     expect(pair.ctl("restart testpkg1"), 0, "");
     pair.is_whole_with("n1");
-    assert_eq!(pair.sql("n1", "SHOW max_connections").as_deref(), Ok("20"));
+    // The replica has it too, so its promotion needs no restart.
+    for node in ["n1", "n2"] {
+        assert_eq!(pair.sql(node, "SHOW max_connections").as_deref(), Ok("20"), "on {node}");
+    }
 
     // The wait set is restored if a superuser changes it.
     pair.sql("n1", "ALTER SYSTEM SET synchronous_standby_names = ''").unwrap();

@@ -9,16 +9,14 @@ use tempfile::TempDir;
 
 use super::bench::{PATIENCE, PKGCTL};
 use super::machine::LOST;
-use super::postgresql::{Pair, until_copy};
+use super::postgresql::{Pair, tools, until_copy};
 
 const GUIDE: &str = include_str!("../../docs/guides/postgresql-backup.md");
 /// The nodes share this machine's filesystem, except for `/run`.
 const PER_NODE: &str = "lock-path=/run/postgresql/lock\nspool-path=/run/postgresql/spool\nlog-level-file=off\n";
 
-/// The code block in this language under a heading of the guide.
 fn example(heading: &str, language: &str) -> &'static str {
-    let section = GUIDE.split("\n## ").find(|section| section.starts_with(heading)).expect(heading);
-    section.split("```").find_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).expect(language)
+    tools::example(GUIDE, heading, language)
 }
 
 struct Reader {

@@ -13,7 +13,7 @@ use crate::api::types::{Changed, Examined};
 use crate::engine::replication::{Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected};
 use crate::net::random;
-use crate::package::kind::{DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY, Replicated};
+use crate::package::kind::{DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY, Replicated, TARGET_KEY};
 use crate::package::{Finding, NodeName, Package, PackageName};
 
 /// Each attempt takes up to 10 s, and continues the inspection that the previous one has started.
@@ -37,7 +37,10 @@ pub(super) async fn seed<D: Backend>(
     let has_served = backend.read(|state| state.replication.get(&package).is_some_and(|it| it.claim.is_some()));
     // Without `accept_loss`, a database that has served is only started, and a restored backup would be ignored.
     let is_obstacle = |it: &Finding| {
-        if has_served && !accept_loss { it.key == RESTORE_KEY } else { !it.is_warning() || it.key == INCOMPLETE_KEY }
+        if has_served && !accept_loss {
+            return it.key == RESTORE_KEY;
+        }
+        !it.is_warning() || it.key == INCOMPLETE_KEY || (accept_loss && it.key == TARGET_KEY)
     };
     check_node(&backend, &package, &node, is_obstacle).await?;
     let password = random::datagram_key().into();

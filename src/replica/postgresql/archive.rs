@@ -3,29 +3,35 @@
 //! A former primary saves its unarchived files and archives them later. In case it never returns, a new primary archives the
 //! segments of earlier timelines that `restore_command` cannot fetch. Neither uses PostgreSQL's archiver, which a refused
 //! duplicate would block for ever.
+//!
+//! An interrupted `archive_command` can leave a truncated file, which a retry may refuse or accept. Such a command is therefore left to
+//! finish, and its segment is saved until the archive is seen to have all of it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::FutureExt;
 use futures::future::RemoteHandle;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::time::{sleep, timeout};
 
 use super::directory::{names, sync_parent};
 use super::installation::Installation;
-use super::wal::{Wal, segment_header, segment_name, timeline_of};
+use super::wal::{Wal, history_name, is_segment_name, segment_header, segment_name, timeline_of};
 use super::{Postgresql, in_background};
 use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::engine::BootTime;
 use crate::engine::replication::Warning;
 use crate::host::clock::boot_now;
-use crate::replica::controller::log;
+use crate::replica::controller::{SOON, log};
 use crate::replica::tool;
 
 /// In the work directory. It has the layout of `pg_wal`, which asynchronous archivers expect.
 const SPOOL: &str = "unarchived";
-const STATUS: &str = "archive_status";
+pub(super) const STATUS: &str = "archive_status";
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_secs(5);
 /// After this many failures in a round, the archive is considered unavailable.
@@ -37,12 +43,42 @@ pub(super) struct Archiver {
     retry_at: Option<BootTime>,
     /// The archive may lack segments from before this primary's promotion.
     may_have_gap: bool,
+    /// The process groups of commands that have outlived their server, and since when.
+    commands: Vec<(Pid, BootTime)>,
     pub warning: Option<Warning>,
 }
 
 impl Archiver {
     pub(super) fn after_promotion(&mut self) {
         self.may_have_gap = true;
+    }
+
+    pub(super) fn adopt(&mut self, groups: Vec<Pid>) {
+        self.commands.extend(groups.into_iter().map(|group| (group, boot_now())));
+    }
+
+    /// Whether a command of a stopped server still runs. One that exceeds its limit is killed.
+    fn has_commands(&mut self) -> bool {
+        self.commands.retain(|(group, since)| {
+            let signal = (*since + COMMAND_LIMIT <= boot_now()).then_some(Signal::SIGKILL);
+            killpg(*group, signal).is_ok()
+        });
+        !self.commands.is_empty()
+    }
+
+    /// Lets the running commands finish, because they end with the controller.
+    pub(super) async fn finish(&mut self, limit: Duration) {
+        let finished = async {
+            while self.has_commands() {
+                sleep(SOON).await;
+            }
+            if let Some(round) = &mut self.round {
+                let _ = round.await;
+            }
+        };
+        if timeout(limit, finished).await.is_err() {
+            log("stopping a slow archive_command; its segment is archived again after the next start");
+        }
     }
 }
 
@@ -63,9 +99,22 @@ impl Postgresql {
                 if let Err(error) = spool(&self.site, name).await {
                     Archive::open(self.site.clone()).await?.push(name, &wal.join(name)).await.context(error)?;
                 }
-                File::create(done)?;
-                let _ = fs::remove_file(ready);
+                mark_as_archived(&wal, name)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Saves the segment that the archiver of a stopped primary was working on, before that primary starts again.
+    pub(super) async fn save_interrupted(&self) -> Result<()> {
+        let wal = self.site.directory.data.join("pg_wal");
+        let statuses = names(&wal.join(STATUS));
+        let oldest = statuses.iter().filter_map(|name| name.strip_suffix(".ready")).find(|name| is_segment_name(name));
+        let Some(name) = oldest else { return Ok(()) };
+        let archive = Archive::open(self.site.clone()).await?;
+        // Otherwise nothing could be verified. If the disk is full, the segment is left to PostgreSQL.
+        if archive.is_enabled && !archive.fetch.is_empty() && spool(&self.site, name).await.is_ok() {
+            mark_as_archived(&wal, name)?;
         }
         Ok(())
     }
@@ -78,19 +127,22 @@ impl Postgresql {
             archiver.round = None;
             archiver.retry_at = result.is_err().then(|| boot_now() + RETRY);
             archiver.may_have_gap |= result.is_err();
-            match result {
-                Ok(()) => archiver.warning = None,
-                Err(error) if archiver.warning.is_none() => {
-                    let what = format!("WAL from before the last change of primary is not archived: {error:#}");
-                    let remedy = format!(
-                        "repair archiving, or delete the files in {} once the archive has them",
-                        spool.display()
-                    );
-                    log(&what);
-                    archiver.warning = Some(Warning::new(true, what, remedy));
-                }
-                Err(_) => {}
+            let warning = result.err().map(|error| {
+                let what = format!("WAL from before the last start of a primary is not archived: {error:#}");
+                let remedy = format!(
+                    "repair archiving, and keep the files in {}, which may be the only complete copies; without \
+                     archive_command, move them to the archive yourself",
+                    spool.display()
+                );
+                Warning::new(true, what, remedy)
+            });
+            if let (None, Some(warning)) = (&archiver.warning, &warning) {
+                log(&warning.what);
             }
+            archiver.warning = warning;
+        }
+        if archiver.has_commands() {
+            return;
         }
         if archiver.retry_at.is_none_or(|at| at <= boot_now()) && (archiver.may_have_gap || !spooled(&spool).is_empty())
         {
@@ -114,7 +166,7 @@ async fn round(site: Installation, may_have_gap: bool) -> Result<()> {
     failures.into_iter().next().map_or(Ok(()), Err)
 }
 
-struct Archive {
+pub(super) struct Archive {
     site: Installation,
     spool: PathBuf,
     store: String,
@@ -123,7 +175,7 @@ struct Archive {
 }
 
 impl Archive {
-    async fn open(site: Installation) -> Result<Self> {
+    pub(super) async fn open(site: Installation) -> Result<Self> {
         let store = site.setting("archive_command").await?;
         let fetch = site.setting("restore_command").await?;
         let is_enabled = site.setting("archive_mode").await? != "off" && !store.is_empty();
@@ -133,11 +185,14 @@ impl Archive {
     /// Many commands refuse a duplicate, which is harmless if the archived file is identical.
     async fn push(&self, name: &str, path: &Path) -> Result<()> {
         ensure!(self.is_enabled, "archive_command is not in use");
-        match self.run(&self.store, name, path).await {
-            Err(error) if self.fetch(name).await != Some(fs::read(path)?) => {
-                Err(error.context(format!("archive_command failed for {name}")))
+        let stored = self.run(&self.store, name, path).await;
+        let original = tokio::fs::read(path).await?;
+        match self.fetch(name).await {
+            Some(archived) if archived == original => Ok(()),
+            Some(archived) if archived.len() < original.len() => {
+                bail!("the archive has a truncated copy of {name}; delete that file from the archive")
             }
-            Ok(()) | Err(_) => Ok(()),
+            Some(_) | None => stored.with_context(|| format!("archive_command failed for {name}")),
         }
     }
 
@@ -149,7 +204,10 @@ impl Archive {
         Ok(fs::remove_file(path)?)
     }
 
-    async fn fetch(&self, name: &str) -> Option<Vec<u8>> {
+    pub(super) async fn fetch(&self, name: &str) -> Option<Vec<u8>> {
+        if self.fetch.is_empty() {
+            return None;
+        }
         let path = self.site.directory.work.join(format!("fetched-{name}"));
         let contents = self.run(&self.fetch, name, &path).await.ok().and_then(|()| fs::read(&path).ok());
         let _ = fs::remove_file(path);
@@ -185,7 +243,7 @@ impl Archive {
         }
         // A restore finds the latest timeline only through consecutive history files.
         let ancestors: Vec<u32> = wal.history.timelines_from(0).collect();
-        for name in ancestors.iter().rev().skip(1).map(|timeline| format!("{timeline:08X}.history")) {
+        for name in ancestors.iter().rev().skip(1).copied().map(history_name) {
             if !directory.join(&name).exists() || self.has(&name, &directory.join(&name)).await {
                 break;
             }
@@ -195,6 +253,12 @@ impl Archive {
         for name in missing.iter().rev() {
             spool(&self.site, name).await?;
             self.store(name).await?;
+        }
+        // The numbers that a promotion has skipped. These files must never replace the archive's own.
+        for name in (2..wal.history.timeline).filter(|timeline| !ancestors.contains(timeline)).map(history_name) {
+            if directory.join(&name).exists() && self.fetch(&name).await.is_none() {
+                self.push(&name, &directory.join(&name)).await?;
+            }
         }
         Ok(())
     }
@@ -215,8 +279,14 @@ fn spooled(spool: &Path) -> Vec<String> {
     names(spool).into_iter().filter(|name| timeline_of(name).is_some()).collect()
 }
 
-fn status_file(directory: &Path, name: &str, state: &str) -> PathBuf {
+pub(super) fn status_file(directory: &Path, name: &str, state: &str) -> PathBuf {
     directory.join(STATUS).join(format!("{name}.{state}"))
+}
+
+fn mark_as_archived(wal: &Path, name: &str) -> Result<()> {
+    File::create(status_file(wal, name, "done"))?;
+    let _ = fs::remove_file(status_file(wal, name, "ready"));
+    Ok(())
 }
 
 /// Copies a file out of `pg_wal`. A hard link would be overwritten when the segment is recycled.

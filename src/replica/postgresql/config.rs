@@ -17,16 +17,19 @@ use crate::replica::tool;
 /// The role that replicas stream, clone and rewind as.
 pub(super) const ROLE: &str = "pkgctl_replication";
 /// Settings that safety or speed depend on. On the command line, they take precedence over every file.
-const FIXED: [&str; 8] = [
+const FIXED: [&str; 9] = [
     "wal_log_hints=on",
     "hot_standby=on",
     "fsync=on",
     "full_page_writes=on",
     "restart_after_crash=off",
-    "wal_retrieve_retry_interval=100ms",
+    SIGNATURE,
     "wal_receiver_create_temp_slot=on",
     "listen_addresses=*",
+    "ssl=on",
 ];
+/// An option of every server that any release has started.
+pub(super) const SIGNATURE: &str = "wal_retrieve_retry_interval=100ms";
 /// A replica needs at least the primary's value of these; with their labels in the output of `pg_controldata`.
 const LIMITS: [(&str, &str); 5] = [
     ("max_connections", "max_connections"),
@@ -46,6 +49,11 @@ pub(super) fn application_name(node: &str, id: CopyId) -> String {
     format!("{node:.40}_{:016x}", id.0)
 }
 
+/// The copy that has this `application_name`.
+pub(super) fn copy_of(application_name: &str) -> Option<CopyId> {
+    u64::from_str_radix(application_name.rsplit_once('_')?.1, 16).ok().map(CopyId)
+}
+
 /// A commit waits for every member (R4). Names that no copy has pad the list to `min_copies`.
 pub(super) fn standby_names(orders: &Orders) -> String {
     let members = orders.wait_for.iter().map(|member| application_name(member.node.as_str(), member.id));
@@ -61,15 +69,19 @@ pub(super) fn literal(text: &str) -> String {
 }
 
 impl Postgresql {
-    /// The limits that the last primary ran with.
-    pub(super) async fn required_limits(&self) -> Result<BTreeMap<&'static str, u32>> {
+    /// The settings that the last primary ran with, by their labels in the output of `pg_controldata`.
+    pub(super) async fn control_settings(&self) -> Result<BTreeMap<String, String>> {
         let control =
             tool::run(self.site.program("pg_controldata").arg("-D").arg(&self.site.directory.data), TOOL_LIMIT).await?;
         let control = control.output()?;
-        let value = |label: &str| {
-            control.lines().find_map(|line| line.strip_prefix(label)?.strip_prefix(" setting:")?.trim().parse().ok())
-        };
-        Ok(LIMITS.into_iter().filter_map(|(name, label)| Some((name, value(label)?))).collect())
+        let settings = control.lines().filter_map(|line| line.split_once(" setting:"));
+        Ok(settings.map(|(label, value)| (label.to_owned(), value.trim().to_owned())).collect())
+    }
+
+    /// The limits that the last primary ran with.
+    pub(super) async fn required_limits(&self) -> Result<BTreeMap<&'static str, u32>> {
+        let settings = self.control_settings().await?;
+        Ok(LIMITS.into_iter().filter_map(|(name, label)| Some((name, settings.get(label)?.parse().ok()?))).collect())
     }
 
     /// The limits that a server has to run with although they are configured lower.
@@ -126,6 +138,10 @@ impl Postgresql {
         let mut settings = FIXED.map(str::to_owned).to_vec();
         settings.push(format!("wal_keep_size={keep}MB"));
         settings.extend(self.recovery_settings(start));
+        // A follower has the WAL itself, but PostgreSQL requires the setting.
+        if start == Start::Restore && self.site.setting("restore_command").await?.is_empty() {
+            settings.push("restore_command=false".to_owned());
+        }
         if self.site.setting("ssl").await? != "on" {
             // SCRAM with channel binding authenticates the server, so a self-signed certificate is enough.
             let [certificate, key] = ["server.crt", "server.key"].map(|name| self.site.directory.work.join(name));
@@ -134,7 +150,6 @@ impl Postgresql {
                 replace(&key, made.signing_key.serialize_pem())?;
                 replace(&certificate, made.cert.pem())?;
             }
-            settings.push("ssl=on".to_owned());
             settings.push(format!("ssl_cert_file={}", certificate.display()));
             settings.push(format!("ssl_key_file={}", key.display()));
         }
@@ -153,16 +168,22 @@ impl Postgresql {
         )
     }
 
-    /// Stores the password, and keeps the distribution from starting the cluster.
+    /// Prepares a stopped copy for this cluster.
     pub(super) fn take_over(&self, orders: &Orders) -> Result<()> {
-        self.site.directory.create_work_directory()?;
-        let password = orders.password.as_ref().context("`pkgctl replica seed` has not been run")?;
-        let (passfile, line) = (self.site.directory.work.join("pgpass"), format!("*:*:*:{ROLE}:{}\n", password.0));
+        let line = passfile_line(orders)?;
         // The package was defined anew, or the cluster was restored, so the marker names an entry of another log.
-        if fs::read_to_string(&passfile).is_ok_and(|old| old != line) {
+        if fs::read_to_string(self.site.directory.work.join("pgpass")).is_ok_and(|old| old != line) {
             self.site.directory.remove_marker()?;
         }
-        replace(&passfile, &line)?;
+        self.maintain_files(orders)
+    }
+
+    /// Stores the password, and keeps the distribution from starting the cluster.
+    pub(super) fn maintain_files(&self, orders: &Orders) -> Result<()> {
+        if !self.site.directory.work.exists() {
+            self.site.directory.create_work_directory()?;
+        }
+        replace(&self.site.directory.work.join("pgpass"), passfile_line(orders)?)?;
         let start = self.site.directory.config.join("start.conf");
         if start.exists() {
             replace(
@@ -172,6 +193,11 @@ impl Postgresql {
         }
         Ok(())
     }
+}
+
+fn passfile_line(orders: &Orders) -> Result<String> {
+    let password = orders.password.as_ref().context("`pkgctl replica seed` has not been run")?;
+    Ok(format!("*:*:*:{ROLE}:{}\n", password.0))
 }
 
 #[cfg(test)]

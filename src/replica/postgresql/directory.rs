@@ -23,6 +23,12 @@ const MARKER: &str = "pkgctl.id";
 const REWINDING: &str = "rewinding";
 /// In the work directory from a promotion without a claim until the copy is cloned or seeded.
 const PROMOTED: &str = "promoted";
+/// In the work directory: the id of a copy that has outside writes (R16).
+const OUTSIDE_WRITES: &str = "outside-writes";
+/// In a former data directory that has commits which the primary lacks.
+const KEPT: &str = "pkgctl.kept";
+/// Limits the size of a log entry.
+const KEPT_REPORTED_MAX: usize = 16;
 /// In the work directory while a seed recovers a backup. `recovery.signal` alone can be left over from an earlier restore.
 const RESTORING: &str = "restoring";
 
@@ -78,9 +84,12 @@ impl Directory {
         let path = self.data.join(MARKER);
         let (text, metadata) = (fs::read_to_string(&path).ok()?, fs::metadata(&path).ok()?);
         let rebuilt = text.split_whitespace().nth(1)?.parse().ok()?;
-        let born = metadata.created().ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-        let identity = format!("{text} {} {}", metadata.ino(), born.unwrap_or_default().as_nanos());
+        let identity = format!("{text} {} {}", metadata.ino(), birth_time(&metadata).unwrap_or_default());
         Some((digest(identity.as_bytes()), LogIndex(rebuilt)))
+    }
+
+    pub(super) fn id(&self) -> Option<CopyId> {
+        self.identity().map(|(id, _)| id)
     }
 
     /// Gives the data in `directory` a new id.
@@ -93,8 +102,12 @@ impl Directory {
     }
 
     pub(super) fn mark_as_standby(&self) -> Result<()> {
-        replace(&self.data.join("standby.signal"), "")?;
+        self.write_standby_signal()?;
         self.end_restore()
+    }
+
+    pub(super) fn write_standby_signal(&self) -> Result<()> {
+        replace(&self.data.join("standby.signal"), "")
     }
 
     pub(super) fn mark_as_primary(&self) -> Result<()> {
@@ -111,10 +124,9 @@ impl Directory {
         self.set_restoring(false)
     }
 
-    /// Whether the data is set up for a point-in-time recovery. The backup of a replica also contains `standby.signal`.
+    /// Whether the data is set up for a point-in-time recovery. A follower, or the backup of a replica, also has `standby.signal`.
     pub(super) fn requests_recovery(&self) -> bool {
-        let has = |name| self.data.join(name).exists();
-        has("recovery.signal") && (has("backup_label") || !has("standby.signal"))
+        self.data.join("recovery.signal").exists()
     }
 
     pub(super) fn is_restoring(&self) -> bool {
@@ -133,6 +145,10 @@ impl Directory {
 
     pub(super) fn write_note(&self, name: &str, value: &impl Serialize) -> Result<()> {
         replace(&self.work.join(name), serde_json::to_vec(value)?)
+    }
+
+    pub(super) fn remove_note(&self, name: &str) -> Result<()> {
+        remove(&self.work.join(name))
     }
 
     pub(super) fn create_work_directory(&self) -> Result<()> {
@@ -167,6 +183,34 @@ impl Directory {
         replace(&self.work.join(PROMOTED), "")
     }
 
+    pub(super) fn has_outside_writes(&self) -> bool {
+        self.note(OUTSIDE_WRITES).is_some_and(|id: CopyId| Some(id) == self.id())
+    }
+
+    pub(super) fn set_outside_writes(&self, has_writes: bool) -> Result<()> {
+        if !has_writes {
+            return self.remove_note(OUTSIDE_WRITES);
+        }
+        if self.id().is_none() {
+            Self::write_marker(&self.data, LogIndex(0))?;
+        }
+        self.create_work_directory()?;
+        self.write_note(OUTSIDE_WRITES, &self.id())
+    }
+
+    pub(super) fn mark_as_kept(former: &Path) -> Result<()> {
+        replace(&former.join(KEPT), "This directory has commits that the primary lacks. pkgctl never deletes it.\n")
+    }
+
+    /// The newest former data directories that have commits which the primary lacks.
+    pub(super) fn kept(&self) -> Vec<String> {
+        let Some(parent) = self.data.parent() else { return Vec::new() };
+        let prefix = format!("{}.old-", self.data.display());
+        let paths = names(parent).into_iter().rev().map(|name| parent.join(name).display().to_string());
+        let kept = paths.filter(|path| path.starts_with(&prefix) && Path::new(path).join(KEPT).exists());
+        kept.take(KEPT_REPORTED_MAX).collect()
+    }
+
     pub(super) fn remove_marker(&self) -> Result<()> {
         remove(&self.data.join(MARKER))
     }
@@ -190,6 +234,11 @@ impl Directory {
             columns.len() > 6 && segment.split_whitespace().eq(columns[..2].iter().copied()) && columns[6] != "0"
         })
     }
+}
+
+/// In nanoseconds, if the filesystem records it.
+pub(super) fn birth_time(metadata: &fs::Metadata) -> Option<u128> {
+    Some(metadata.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos())
 }
 
 /// The id for some bytes that identify a copy.

@@ -9,13 +9,16 @@ use std::process::ExitCode;
 use anyhow::Result;
 use nix::unistd::{AccessFlags, access, getuid};
 
+use super::config::TARGETS;
 use super::directory::names;
 use super::installation::Installation;
+use super::locations::Defect;
 use super::settings::accepted;
 use super::sql::{Link, QUICK};
 use super::trial::Trial;
+use super::wal::{Control, ControlState};
 use super::{RUN_DIRECTORY, become_user, locations};
-use crate::package::kind::{DELAY_KEY, DIRECTORY_KEY, PostgresqlResource, RESTORE_KEY, Replicated};
+use crate::package::kind::{DELAY_KEY, DIRECTORY_KEY, PostgresqlResource, RESTORE_KEY, Replicated, TARGET_KEY};
 use crate::package::{Finding, Package, ResourceName};
 
 /// Settings of a running server that its files would not reproduce.
@@ -134,6 +137,12 @@ impl Inspector<'_> {
                 "move it out, and correct its link",
             );
         }
+        // A seed accepts a replaced tablespace.
+        if let Some(defect @ (Defect::NoWal(_) | Defect::NoTablespace(_))) =
+            locations::defect(&site.directory, site.version)
+        {
+            self.add("kind", defect.to_string(), "mount its disk, or replace the copy with `pkgctl replica rebuild`");
+        }
         if data.join("recovery.conf").exists() {
             self.add("kind", "PostgreSQL does not start with a recovery.conf".to_owned(), "use recovery.signal");
         }
@@ -142,7 +151,7 @@ impl Inspector<'_> {
             self.findings.push(Finding::warning(
                 self.resource.clone(),
                 RESTORE_KEY,
-                "the data is a restored backup",
+                "the data is a restored backup or has a recovery.signal",
                 remedy,
             ));
         }
@@ -189,14 +198,33 @@ impl Inspector<'_> {
             && !site.directory.requests_recovery()
             && site.directory.identity().is_none()
         {
-            checked.extend(super::config::TARGETS);
+            checked.extend(TARGETS);
         }
+        self.ignored_targets(site).await?;
         let values = futures::future::try_join_all(checked.iter().map(|name| trial.site.setting(name))).await?;
         for (name, value) in checked.into_iter().zip(values) {
             if let Some((problem, remedy)) = objection(name, &value, self.nodes) {
                 let key = if name == "recovery_min_apply_delay" { DELAY_KEY } else { "settings" };
                 self.add(key, format!("{name} {problem}"), &remedy).wrong =
                     wanted.settings.get(name) != current.settings.get(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// A replica has WAL that it has not replayed, so a target may be meant for its seed.
+    async fn ignored_targets(&mut self, site: &Installation) -> Result<()> {
+        let state = Control::read(&site.directory.data).map(|control| control.state);
+        if !matches!(state, Ok(ControlState::Replica | ControlState::StoppedReplica))
+            || site.directory.requests_recovery()
+        {
+            return Ok(());
+        }
+        let values = futures::future::try_join_all(TARGETS.map(|name| site.setting(name))).await?;
+        for (name, value) in TARGETS.into_iter().zip(values) {
+            if let Some((problem, remedy)) = objection(name, &value, self.nodes) {
+                let what = format!("{name} {problem}");
+                self.findings.push(Finding::warning(self.resource.clone(), TARGET_KEY, &what, &remedy));
             }
         }
         Ok(())

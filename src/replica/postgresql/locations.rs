@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use super::directory::{Directory, names, remove_all, sync_parent};
+use super::directory::{Directory, birth_time, names, remove_all, sync_parent};
+use super::wal::is_segment_name;
 
 /// The links in a data directory, such as `pg_tblspc/16384`, with their targets.
 pub(super) type Links = BTreeMap<String, PathBuf>;
@@ -20,6 +21,22 @@ const IGNORED: &str = "pgsql_tmp";
 const STAGE: &str = "pgsql_tmp.new";
 /// In the work directory, so that the locations are still known after the data directory is wiped.
 const NOTE: &str = "locations";
+/// In the work directory: the identity of each tablespace, so that an emptied or restored one is not taken for the original (R2).
+const IDENTITIES: &str = "tablespaces";
+
+/// A tablespace without permanent relations has none. It may be on a disk that every boot empties.
+type Identities = BTreeMap<String, Option<String>>;
+
+/// Why a copy is not whole.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Defect {
+    #[error("the WAL directory {} is empty or missing", .0.display())]
+    NoWal(PathBuf),
+    #[error("the tablespace {} is empty or missing", .0.display())]
+    NoTablespace(PathBuf),
+    #[error("the tablespace {} was replaced, so it may be outdated", .0.display())]
+    ReplacedTablespace(PathBuf),
+}
 
 pub(super) fn links(data: &Path) -> Links {
     let tablespaces = names(&data.join("pg_tblspc")).into_iter().map(|oid| format!("pg_tblspc/{oid}"));
@@ -30,8 +47,96 @@ pub(super) fn links(data: &Path) -> Links {
     tablespaces.chain([WAL.to_owned()]).filter_map(link).collect()
 }
 
-pub(super) fn remember(directory: &Directory) -> Result<()> {
-    directory.write_note(NOTE, &links(&directory.data))
+/// Records the locations, and the identities of new tablespaces. A server must have been running on the copy, or be about to.
+pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
+    let links = links(&directory.data);
+    let known: Identities = directory.note(IDENTITIES).unwrap_or_default();
+    let mut identities = Identities::new();
+    for (link, location) in links.iter().filter(|(link, _)| *link != WAL) {
+        let found = version_directory(location, version);
+        let entry = match (known.get(link).cloned(), found) {
+            // `DROP DATABASE` can leave a tablespace empty.
+            (Some(known), Some(found)) if known == identity(&found) && names(&found).is_empty() => Some(None),
+            (None | Some(None), Some(found)) => Some(identity(&found).filter(|_| has_relations(&found))),
+            (known, _) => known,
+        };
+        identities.extend(entry.map(|entry| (link.clone(), entry)));
+    }
+    directory.write_note(IDENTITIES, &identities)?;
+    directory.write_note(NOTE, &links)
+}
+
+/// Accepts the tablespaces as they are.
+pub(super) fn forget_identities(directory: &Directory) -> Result<()> {
+    let Some(mut known) = directory.note::<Identities>(IDENTITIES) else { return Ok(()) };
+    known.retain(|_, identity| identity.is_none());
+    directory.write_note(IDENTITIES, &known)
+}
+
+fn version_directory(tablespace: &Path, version: u32) -> Option<PathBuf> {
+    Some(tablespace.join(contents("", tablespace, version).pop()?))
+}
+
+fn has_relations(version_directory: &Path) -> bool {
+    names(version_directory).iter().any(|database| database_has_relations(&version_directory.join(database)))
+}
+
+/// The files of temporary tables and sorts begin with a letter.
+fn database_has_relations(directory: &Path) -> bool {
+    let mut files = fs::read_dir(directory).into_iter().flatten().flatten();
+    files.any(|file| file.file_name().as_encoded_bytes().first().is_some_and(u8::is_ascii_digit))
+}
+
+/// The directories in tablespaces that hold a database's relations, relative to the data directory.
+pub(super) fn databases_in_tablespaces(data: &Path, version: u32) -> Vec<String> {
+    let mut directories = Vec::new();
+    for (link, location) in links(data).into_iter().filter(|(link, _)| link != WAL) {
+        for name in contents(&link, &location, version) {
+            directories.extend(names(&location.join(&name)).iter().map(|database| format!("{link}/{name}/{database}")));
+        }
+    }
+    directories.retain(|directory| database_has_relations(&data.join(directory)));
+    directories
+}
+
+/// Inodes of directories are not stable on every filesystem, so they count only if there is no birth time.
+fn identity(directory: &Path) -> Option<String> {
+    let metadata = fs::metadata(directory).ok()?;
+    Some(birth_time(&metadata).map_or_else(|| metadata.ino().to_string(), |born| born.to_string()))
+}
+
+/// PostgreSQL starts without a tablespace's files, and fails only when one is read.
+pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
+    let data = &directory.data;
+    // The programs of another major version cannot start the data at all.
+    let is_own_version =
+        fs::read_to_string(data.join("PG_VERSION")).is_ok_and(|text| text.trim().parse() == Ok(version));
+    if !is_own_version {
+        return None;
+    }
+    let known: Identities = directory.note(IDENTITIES).unwrap_or_default();
+    let mut links = links(data);
+    let wal = links.remove(WAL).unwrap_or_else(|| data.join(WAL));
+    let mut entries = fs::read_dir(&wal).into_iter().flatten().flatten();
+    // A backup may get its WAL from the archive.
+    if !entries.any(|entry| is_segment_name(&entry.file_name().to_string_lossy()))
+        && !data.join("backup_label").exists()
+    {
+        return Some(Defect::NoWal(wal));
+    }
+    links.into_iter().find_map(|(link, location)| match (known.get(&link), version_directory(&location, version)) {
+        (Some(None), _) | (None, Some(_)) => None,
+        (_, None) => Some(Defect::NoTablespace(location)),
+        (Some(_), Some(found)) if names(&found).is_empty() => Some(Defect::NoTablespace(location)),
+        (Some(known), Some(found)) => (*known != identity(&found)).then_some(Defect::ReplacedTablespace(location)),
+    })
+}
+
+/// Former contents that had to stay inside a location, where `pg_rewind` would delete them.
+pub(super) fn kept_inside(data: &Path) -> Option<PathBuf> {
+    let prefix = format!("{IGNORED}.old-");
+    let mut locations = links(data).into_values();
+    locations.find_map(|path| Some(path.join(names(&path).into_iter().find(|name| name.starts_with(&prefix))?)))
 }
 
 /// The entries of a location that a clone replaces. A tablespace can be shared with other major versions.
@@ -125,4 +230,47 @@ fn relink(link: &Path, target: &Path) -> std::io::Result<()> {
     fs::remove_file(link)?;
     symlink(target, link)?;
     sync_parent(link)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_emptied_or_restored_location_is_a_defect_until_the_original_returns() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for name in ["main/pg_tblspc", "main/pg_wal", "work", "space/PG_15_1/5", "space/PG_14_1", "temp/PG_15_1/5"] {
+            fs::create_dir_all(path(name)).unwrap();
+        }
+        fs::write(path("main/PG_VERSION"), "15\n").unwrap();
+        symlink(path("space"), path("main/pg_tblspc/1")).unwrap();
+        symlink(path("temp"), path("main/pg_tblspc/2")).unwrap();
+        fs::write(path("space/PG_15_1/5/16384"), "").unwrap();
+        fs::write(path("temp/PG_15_1/5/t3_16385"), "").unwrap();
+        let directory = Directory { data: path("main"), config: path("main"), work: path("work") };
+        assert_eq!(defect(&directory, 15), Some(Defect::NoWal(path("main/pg_wal"))));
+        fs::write(path("main/pg_wal/000000010000000000000001"), "").unwrap();
+        remember(&directory, 15).unwrap();
+        fs::remove_dir_all(path("temp")).unwrap();
+        assert_eq!(defect(&directory, 15), None);
+
+        fs::rename(path("space/PG_15_1"), path("unmounted")).unwrap();
+        remember(&directory, 15).unwrap();
+        assert_eq!(defect(&directory, 15), Some(Defect::NoTablespace(path("space"))));
+        fs::rename(path("unmounted"), path("space/PG_15_1")).unwrap();
+        assert_eq!(defect(&directory, 15), None);
+
+        fs::rename(path("space/PG_15_1/5"), path("deleted")).unwrap();
+        assert_eq!(defect(&directory, 15), Some(Defect::NoTablespace(path("space"))));
+        fs::rename(path("deleted"), path("space/PG_15_1/5")).unwrap();
+        assert_eq!(databases_in_tablespaces(&directory.data, 15), ["pg_tblspc/1/PG_15_1/5"]);
+
+        // A new directory could get the same birth time, which has the resolution of a clock tick.
+        directory.write_note(IDENTITIES, &serde_json::json!({"pg_tblspc/1": "0", "pg_tblspc/2": null})).unwrap();
+        remember(&directory, 15).unwrap();
+        assert_eq!(defect(&directory, 15), Some(Defect::ReplacedTablespace(path("space"))));
+        forget_identities(&directory).unwrap();
+        assert_eq!(defect(&directory, 15), None);
+    }
 }

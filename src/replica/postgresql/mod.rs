@@ -2,8 +2,9 @@
 //!
 //! - Files: `installation`, `directory`, `locations` and `own_files`; `wal` and `timeline` read the log.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
-//! - The server: `process`, `shutdown`, `sql` and `disk`.
-//! - Roles: `standby`, `upstream`, `rebuild`, `promotion` and `primary`; `slots` and `archive` serve third parties.
+//! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
+//! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
+//!   third parties.
 //!
 //! # Design
 //!
@@ -20,14 +21,19 @@ mod archive;
 mod config;
 mod directory;
 mod disk;
+mod divergence;
+mod handover;
 mod inspector;
 mod installation;
 mod locations;
+mod numbering;
 mod own_files;
 mod primary;
 mod process;
 mod promotion;
+mod readiness;
 mod rebuild;
+mod seed;
 mod settings;
 mod shutdown;
 mod slots;
@@ -59,16 +65,18 @@ pub(super) use self::directory::digest;
 use self::disk::Disk;
 pub use self::inspector::run as inspector_main;
 use self::installation::Installation;
+use self::locations::Defect;
 use self::primary::Leadership;
 use self::process::Server;
+use self::readiness::Readiness;
 use self::settings::Rejection;
 use self::sql::Link;
 use self::standby::Standby;
 use self::survey::Survey;
-use super::controller::Driver;
+use super::controller::{Driver, Fatal, Resigned};
 use super::server::Shared;
 use crate::engine::BootTime;
-use crate::engine::replication::{Guidance, Orders, Positions, Upstream};
+use crate::engine::replication::{Guidance, Orders, Positions, Upstream, Warning};
 use crate::host::clock::boot_now;
 use crate::host::health_port;
 use crate::package::kind::{Configuration, PostgresqlResource};
@@ -79,6 +87,7 @@ const RUN_DIRECTORY: &str = "/run/postgresql";
 
 pub(super) struct Postgresql {
     database: PostgresqlResource,
+    package: String,
     node: String,
     shared: Rc<Shared>,
     site: Installation,
@@ -90,6 +99,10 @@ pub(super) struct Postgresql {
     disk: Disk,
     archiver: Archiver,
     survey: Survey,
+    readiness: Readiness,
+    /// The defect of the stopped copy.
+    defect: Option<Defect>,
+    seed_warning: Option<Warning>,
     /// The package's configuration that is in force.
     configuration: Configuration,
     rejection: Option<Rejection>,
@@ -114,7 +127,14 @@ impl Postgresql {
         let site = Installation::locate(&database)?;
         shared.observe(|seen| seen.positions = Some(Positions::default()));
         shared.driver_reports_binding.set(true);
+        {
+            // Otherwise the first report would withdraw them.
+            let mut details = shared.details.borrow_mut();
+            details.has_outside_writes = site.directory.has_outside_writes();
+            details.kept = site.directory.kept();
+        }
         Ok(Self {
+            package: std::env::var("PKG_NAME").unwrap_or_default(),
             node: std::env::var("PKG_NODE").unwrap_or_default(),
             server: None,
             standby: Standby::default(),
@@ -123,6 +143,9 @@ impl Postgresql {
             disk: Disk::new(site.directory.data.clone()),
             archiver: Archiver::default(),
             survey: Survey::default(),
+            readiness: Readiness::default(),
+            defect: None,
+            seed_warning: None,
             configuration: settings::accepted(&site.directory),
             rejection: None,
             has_invalidated_backup: false,
@@ -166,8 +189,12 @@ impl Postgresql {
         if self.server.is_some() || passed.is_err() {
             self.archive();
         }
-        let surveyed = self.survey();
-        passed.and_then(|pause| surveyed.map(|()| pause))
+        self.check_readiness();
+        match (self.survey(), passed) {
+            (_, Err(error)) if error.is::<Fatal>() || error.is::<Resigned>() => Err(error),
+            // An error in a configuration file is the cause of other failures.
+            (surveyed, passed) => surveyed.and(passed),
+        }
     }
 }
 
@@ -194,7 +221,9 @@ impl Driver for Postgresql {
     }
 
     async fn stop(&mut self) -> Result<()> {
-        self.shut_down(shutdown::ARCHIVER_GRACE).await
+        self.shut_down(shutdown::ARCHIVER_GRACE).await?;
+        self.archiver.finish(self.stop_plan().archive.duration()).await;
+        Ok(())
     }
 
     async fn reload(&mut self) -> Result<()> {

@@ -22,7 +22,7 @@ const DATABASE: [&str; 14] = [
     "global",
     "pg_tblspc",
     "pg_wal",
-    "pkgctl.id",
+    "pkgctl.",
     "postmaster.",
     "promote",
     "recovery.",

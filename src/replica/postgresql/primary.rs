@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures::FutureExt;
 use futures::future::RemoteHandle;
 use nix::sys::signal::Signal;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
-use super::config::{ROLE, STANDBY_NAMES, literal, standby_names};
+use super::config::{ROLE, STANDBY_NAMES, copy_of, literal, standby_names};
 use super::disk::SLOW;
+use super::numbering::LaterTimelines;
 use super::slots::{ReplicationSlot, SLOTS};
 use super::sql::QUICK;
 use super::{Postgresql, in_background};
+use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Positions};
-use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{Resigned, SOON, STEADY};
 
@@ -35,6 +36,14 @@ const STATUS: &str = "current_setting('synchronous_standby_names') AS names,
         ORDER BY backend_start) sender) AS senders";
 /// Besides marking a position, it makes replicas answer, which releases commits that waited for a dropped one.
 const BARRIER: &str = "SELECT pg_logical_emit_message(true, 'pkgctl', '') - '0/0'";
+
+/// Changes with every attribute and privilege of the replication role that pkgctl sets. Empty if the role is missing.
+pub(super) const ROLE_STATE: &str =
+    "SELECT (rolcanlogin, rolreplication, rolconnlimit, rolvaliduntil, hashtext(rolpassword),
+    pg_has_role(oid, 'pg_read_all_stats', 'member'), has_database_privilege(oid, 'postgres', 'connect'),
+    ARRAY(SELECT has_function_privilege(pg_authid.oid, pg_proc.oid, 'execute') FROM pg_proc
+        WHERE proname IN ('pg_ls_dir', 'pg_stat_file', 'pg_read_binary_file') ORDER BY pg_proc.oid))
+    FROM pg_authid WHERE rolname = 'pkgctl_replication'";
 
 #[derive(Deserialize)]
 struct Status {
@@ -57,8 +66,8 @@ struct Sender {
 /// What a primary remembers between passes.
 #[derive(Default)]
 pub(super) struct Leadership {
-    /// The revision at which the role was last restored. A changed password drops the replicas, which is a new revision.
-    role_revision: Option<LogIndex>,
+    /// The [`ROLE_STATE`] after the role was last restored.
+    role: Option<String>,
     postmaster_checked: Option<BootTime>,
     /// The standby names that a new session was seen to have.
     names: Option<String>,
@@ -72,6 +81,7 @@ pub(super) struct Leadership {
     followers: BTreeMap<CopyId, Follower>,
     /// The slots that a consumer has connected to.
     pub used_slots: Vec<String>,
+    pub later_timelines: LaterTimelines,
 }
 
 impl Postgresql {
@@ -89,11 +99,14 @@ impl Postgresql {
         let status = status?;
         let slowest = self.record(orders, &status).await?;
         self.report_primary_slots(&status.slots);
+        self.check_later_timelines();
         let configured = self.configure(orders).await;
         let wanted = standby_names(orders);
         // `ALTER SYSTEM` lets any superuser change the names.
-        if status.names != wanted || self.leadership.names.as_ref() != Some(&wanted) {
-            self.set_standby_names(&status.names, wanted).await?;
+        let is_outdated = status.names != wanted || self.leadership.names.as_ref() != Some(&wanted);
+        if is_outdated && let Err(error) = self.set_standby_names(&status.names, wanted).await {
+            // A file that could not be written is the cause, and the unchanged setting only the symptom.
+            return Err(configured.err().unwrap_or(error).context("cannot change the copies that commits wait for"));
         }
         self.await_checkpoints().await?;
         let known = self.leadership.barrier.filter(|barrier| barrier.revision == orders.revision);
@@ -102,27 +115,32 @@ impl Postgresql {
             self.leadership.barrier = Some(Barrier { revision: orders.revision, position });
             self.shared.observe(|seen| seen.barrier = self.leadership.barrier);
         }
-        if self.leadership.role_revision != Some(orders.revision) {
-            self.create_role(orders).await?;
+        let surveyed = self.survey.take_role();
+        if self.leadership.role.is_none() || surveyed.is_some_and(|role| Some(role) != self.leadership.role) {
+            self.create_role(orders).await.context("cannot restore the replication role")?;
         }
         configured?;
         self.maintain_slots(orders, &status.slots, status.flushed).await?;
+        if let Some(defect) = self.readiness.defect() {
+            bail!("{defect}, and no in-sync copy can take over; mount its disk again, or restore a backup");
+        }
         let is_settled = known.is_some_and(|barrier| slowest.is_none_or(|flushed| flushed >= barrier.position));
         Ok(if is_settled { STEADY } else { SOON })
     }
 
-    /// Kills the server if it cannot write and a standby can take over.
+    /// Kills the server if it cannot write or has lost files, and a standby can take over.
     fn check_writes(&mut self) -> Result<()> {
         let limit = self.database.disk_timeout().duration();
         let is_hung = self.disk.has_hung_for(limit)
             || self.leadership.writing.is_some_and(|(_, since)| since + limit <= boot_now());
         self.set_stuck(is_hung);
-        if is_hung && self.guidance().is_some_and(|guidance| guidance.has_standby) {
+        let failure = is_hung.then(|| self.hung_disk()).or_else(|| self.readiness.defect().map(ToString::to_string));
+        if let Some(why) = failure.filter(|_| self.guidance().is_some_and(|guidance| guidance.has_standby)) {
             self.server()?.kill();
             self.begin_shutdown();
             self.leadership = Leadership::default();
             self.shared.observe(|seen| seen.barrier = None);
-            bail!(Resigned(self.hung_disk()));
+            bail!(Resigned(why));
         }
         ensure!(!is_hung, "{}, and no in-sync copy can take over", self.hung_disk());
         Ok(())
@@ -132,7 +150,7 @@ impl Postgresql {
     async fn record(&mut self, orders: &Orders, status: &Status) -> Result<Option<u64>> {
         let members: Vec<CopyId> = orders.wait_for.iter().map(|member| member.id).collect();
         let follower = |sender: &Sender| {
-            let id = CopyId(u64::from_str_radix(sender.name.rsplit_once('_')?.1, 16).ok()?);
+            let id = copy_of(&sender.name)?;
             let follower = Follower { flushed: sender.flushed?, replayed: sender.replayed? };
             (sender.is_sync || !members.contains(&id)).then_some((id, follower))
         };
@@ -180,7 +198,7 @@ impl Postgresql {
                 server.execute(BARRIER, QUICK).await
             };
             let Ok(confirmed) = timeout(QUICK, confirm).await else {
-                bail!("the server does not apply {STANDBY_NAMES}; check its configuration files for errors");
+                bail!("the server does not apply {STANDBY_NAMES}; see `pkgctl logs`");
             };
             confirmed?;
         }
@@ -218,8 +236,11 @@ impl Postgresql {
              GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean),
                  pg_read_binary_file(text), pg_read_binary_file(text, bigint, bigint, boolean) TO {ROLE}"
         );
+        self.leadership.role = None;
         self.server()?.execute(&sql, QUICK).await?;
-        self.leadership.role_revision = Some(orders.revision);
+        self.leadership.role = Some(self.server()?.execute(ROLE_STATE, QUICK).await?);
+        // A survey in progress may have read the previous state.
+        self.survey.repeat();
         Ok(())
     }
 }

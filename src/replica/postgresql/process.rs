@@ -11,15 +11,15 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::process::Child;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::access::AccessRules;
 use super::sql::{Link, QUICK};
 use super::{Postgresql, locations};
 use crate::engine::BootTime;
-use crate::engine::replication::{CopyId, Orders, SyncState};
+use crate::engine::replication::{CopyId, Orders};
 use crate::host::clock::boot_now;
-use crate::replica::controller::Fatal;
+use crate::replica::controller::{Fatal, SOON};
 
 /// A replica that has run this long without accepting connections is managed without SQL.
 const OPENS_WITHIN: Duration = Duration::from_secs(3);
@@ -39,8 +39,8 @@ pub(super) struct Server {
     pub id: Option<CopyId>,
     /// It was started on an operator's seed.
     pub is_seed: bool,
-    /// It runs with higher limits than are configured.
-    pub has_raised_limits: bool,
+    /// The limits that it runs with although they are configured lower.
+    pub raised_limits: Vec<String>,
     pub must_reload: bool,
     pub is_stopping: bool,
 }
@@ -76,7 +76,7 @@ impl Postgresql {
         self.shared.observe(|seen| seen.port = port.parse().ok());
         let access = AccessRules::prepare(hba.into(), &self.access_block(orders))?;
         let directory = &self.site.directory;
-        locations::remember(directory)?;
+        locations::remember(directory, self.site.version)?;
         match start {
             Start::Primary => directory.mark_as_primary()?,
             Start::Restore => directory.remove_standby_signal()?,
@@ -98,13 +98,23 @@ impl Postgresql {
             initialized: None,
             connection: None,
             start,
-            is_seed: orders.dataset.is_none() && orders.state == Some(SyncState::InSync),
+            is_seed: orders.is_seed(),
             must_reload: false,
             access,
             id: self.site.directory.identity().map(|(id, _)| id),
-            has_raised_limits: !raised.is_empty(),
+            raised_limits: raised,
             is_stopping: false,
         });
+        Ok(())
+    }
+
+    /// Starts a replica that replays only its own WAL, and waits until its recovery has begun.
+    pub(super) async fn start_isolated(&mut self, orders: &Orders) -> Result<()> {
+        self.start_server(orders, Start::Isolated).await?;
+        while self.site.directory.lock_file().get(7).is_none_or(|status| status != "standby") {
+            self.is_server_ready()?;
+            sleep(SOON).await;
+        }
         Ok(())
     }
 

@@ -3,10 +3,11 @@
 //! PostgreSQL's own promotion replays up to the first unreadable record, and silently discards the rest. The proof precedes the
 //! claim, so that a failure makes no other copy stale, and is repeated afterwards.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
@@ -14,6 +15,7 @@ use super::Postgresql;
 use super::directory::names;
 use super::primary::POLL;
 use super::process::Start;
+use super::readiness::find_defect;
 use super::shutdown::RECEIVERS_GRACE;
 use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
@@ -57,11 +59,18 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&self, status: Option<&Status>) -> Result<u64> {
+        if let Some(defect) = find_defect(&self.site).await? {
+            bail!("the copy cannot be promoted: {defect}");
+        }
         let scanned = self.scan(status.map_or(0, |status| status.replayed)).await?;
         let (mut wal, tail) = scanned.context("the copy cannot be promoted, because it has no WAL")?;
         let received = status.and_then(|status| status.received).unwrap_or_default();
         // A primary sends only flushed WAL, so a replica that has more proves that this copy has lost some.
         let standbys = self.guidance().map(|guidance| guidance.standby_wal.clone()).unwrap_or_default();
+        ensure!(
+            standbys.iter().flatten().all(|end| wal.history.has_not_abandoned(end.timeline, end.position)),
+            "the copy cannot be promoted: it was recovered to an earlier point than a replica has reached"
+        );
         let sent = standbys.iter().flatten().filter(|end| end.timeline == wal.history.timeline).map(|end| end.position);
         let confirmed =
             sent.fold(received, u64::max).max(wal.last_segment).max(self.noted_position(wal.history.timeline));
@@ -125,7 +134,9 @@ impl Postgresql {
     pub(super) async fn report_wal_end(&self) {
         let Some(token) = self.guidance().filter(|it| it.is_resuming).and_then(|it| it.token) else { return };
         if self.shared.details.borrow().wal_end.is_none_or(|end| end.token != token) {
-            let scanned = self.scan(0).await.ok().flatten();
+            // The WAL of a server that was promoted by hand says nothing about the last primary.
+            let is_replica = Control::read(&self.site.directory.data).is_ok_and(|control| !control.state.is_primary());
+            let scanned = self.scan(0).await.ok().flatten().filter(|_| is_replica);
             let (timeline, position) = scanned.map_or((0, 0), |(wal, tail)| (wal.history.timeline, tail.end));
             self.shared.details.borrow_mut().wal_end = Some(WalEnd { token, timeline, position });
         }
@@ -182,29 +193,39 @@ impl Postgresql {
         self.readable_until.set(None);
         self.survey.repeat();
         self.site.directory.set_promoted_by_hand(false)?;
+        self.forget_last_seen()?;
+        let is_restore = self.server.is_none() && self.site.directory.is_restoring();
+        if is_restore {
+            self.recover_to_target(orders).await?;
+        }
+        let recorded = self.guidance().map_or(0, |guidance| guidance.timeline);
+        if self.guidance().is_some_and(|guidance| guidance.is_timeline_abandoned) {
+            self.prepare_new_timeline(orders, recorded, is_restore).await?;
+        } else if self.server.is_some() && self.own_timeline().is_some_and(|own| own < recorded) {
+            self.skip_timelines(recorded, &BTreeMap::new()).await?;
+        }
         if self.server.is_some() {
             self.promote_replica(orders).await?;
             // Otherwise each primary would pass the old limits on to its successor for ever.
-            if self.server()?.has_raised_limits {
+            if !self.server()?.raised_limits.is_empty() && !self.raised_limits(Start::Replica).await?.is_empty() {
                 log(
                     "restarting the primary with the configured limits (such as max_connections), which are lower than \
                      the previous primary's",
                 );
                 self.await_exit(RECEIVERS_GRACE).await?;
             }
-        } else if self.site.directory.is_restoring() {
-            self.run_until_ready(orders, Start::Restore, "recovering the restored backup").await?;
-            self.await_exit(RECEIVERS_GRACE).await?;
         }
         if self.server.is_none() {
             ensure!(Control::read(&self.site.directory.data)?.state.is_primary(), "the replica has stopped");
+            self.save_interrupted().await?;
             self.run_until_ready(orders, Start::Primary, "starting the primary").await?;
         }
+        self.shared.details.borrow_mut().timeline = self.own_timeline();
         self.archiver.after_promotion();
         Ok(())
     }
 
-    async fn run_until_ready(&mut self, orders: &Orders, start: Start, activity: &str) -> Result<()> {
+    pub(super) async fn run_until_ready(&mut self, orders: &Orders, start: Start, activity: &str) -> Result<()> {
         self.set_activity(Some(activity.to_owned()));
         self.start_server(orders, start).await?;
         while !self.is_server_ready()? {

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tokio::process::Command;
-use tokio::time::sleep;
 
 use super::config::literal;
 use super::directory::{Directory, remove_all, replace, sync_parent};
+use super::divergence::Verdict;
 use super::locations::{self, Layout, Links};
-use super::process::Start;
 use super::shutdown::RECEIVERS_GRACE;
 use super::sql::{QUICK, Slot};
 use super::timeline::Obstacle;
@@ -46,7 +45,7 @@ impl Postgresql {
         initdb.env_remove("LC_MESSAGES").args(["--auth-local=peer", "--auth-host=scram-sha-256", "--data-checksums"]);
         initdb.args(["--encoding=UTF8", "--locale=C.UTF-8", "-D"]).arg(&new);
         tool::run_reporting(&mut initdb, |_| ()).await?.output()?;
-        self.install(&new, LogIndex(0), None)
+        self.install(&new, LogIndex(0), None).map(drop)
     }
 
     /// Carries out a rebuild that the log permits (R11).
@@ -95,6 +94,11 @@ impl Postgresql {
         self.shut_down(RECEIVERS_GRACE).await?;
         let data = self.site.directory.data.clone();
         let is_ours = matches!(content, Content::Data { dataset, .. } if orders.dataset == Some(dataset));
+        // The copy may have been used by hand since the rebuild was permitted.
+        let mut verdict = if is_ours { self.judge(&probe.history()).await? } else { Verdict::NoCommits };
+        if verdict == Verdict::Outside && !rebuild.replace {
+            return self.site.directory.set_outside_writes(true);
+        }
         if is_ours && Control::read(&data)?.state.is_primary() {
             match self.save_unarchived(probe.timeline).await {
                 Err(error) if rebuild.replace => {
@@ -103,10 +107,26 @@ impl Postgresql {
                 saved => saved?,
             }
         }
+        let is_rewindable = verdict != Verdict::Unreplicated && self.standby.obstacle == Some(Obstacle::Diverged);
+        if is_rewindable
+            && !rebuild.replace
+            && let Some(directory) = self.missing_on_primary(upstream).await?
+        {
+            log(&format!("the primary has no files in {directory}, but this copy has"));
+            verdict = Verdict::Unreplicated;
+        }
         match self.standby.obstacle {
-            _ if rebuild.replace || !is_ours => {}
+            _ if rebuild.replace || !is_ours || self.defect.is_some() => {}
             // An earlier controller found the evidence. This one uses up the permission, and compares the copies again.
             None => return Directory::write_marker(&data, rebuild.index),
+            Some(Obstacle::Diverged) if verdict == Verdict::Unreplicated => {
+                log(
+                    "the copy has data that the primary lacks and that no failover explains; cloning instead of rewinding",
+                );
+            }
+            Some(Obstacle::Diverged) if let Some(kept) = locations::kept_inside(&data) => {
+                log(&format!("a rewind would delete the previous data in {}; cloning instead", kept.display()));
+            }
             Some(Obstacle::Diverged) if self.standby.rewinds < REWINDS_MAX => {
                 // A rewind that gets no connection ends in a clone. Waiting for one is cheaper, unless commits wait for this copy.
                 if orders.min_copies <= 1 {
@@ -128,7 +148,25 @@ impl Postgresql {
             ),
             Some(_) => {}
         }
-        self.clone_primary(upstream, rebuild.index, is_ours || content == Content::Damaged).await
+        let former = self.clone_primary(upstream, rebuild.index, is_ours || content == Content::Damaged).await?;
+        let is_unique = match verdict {
+            Verdict::NoCommits => false,
+            // A seed abandons confirmed commits too.
+            Verdict::Failover => rebuild.replace,
+            Verdict::Unreplicated | Verdict::Outside => true,
+        };
+        former.filter(|_| is_unique).map_or(Ok(()), |former| Directory::mark_as_kept(&former))
+    }
+
+    /// A rewind copies the primary's deletions, even if they are damage that was not noticed before its promotion.
+    async fn missing_on_primary(&mut self, upstream: &Upstream) -> Result<Option<String>> {
+        for directory in locations::databases_in_tablespaces(&self.site.directory.data, self.site.version) {
+            let files = format!("SELECT count(*) FROM pg_ls_dir(E{}, true, false)", literal(&directory));
+            if self.link(upstream).execute(&files, QUICK).await? == "0" {
+                return Ok(Some(directory));
+            }
+        }
+        Ok(None)
     }
 
     async fn rewind(&mut self, upstream: &Upstream, rebuilt: LogIndex) -> Result<()> {
@@ -155,7 +193,13 @@ impl Postgresql {
         Ok(())
     }
 
-    async fn clone_primary(&mut self, upstream: &Upstream, rebuilt: LogIndex, is_related: bool) -> Result<()> {
+    /// Returns the directory with the previous data, if there was any.
+    async fn clone_primary(
+        &mut self,
+        upstream: &Upstream,
+        rebuilt: LogIndex,
+        is_related: bool,
+    ) -> Result<Option<PathBuf>> {
         self.standby.rewinds = 0;
         self.set_activity(Some(format!("cloning {}", upstream.node)));
         let new = self.empty_directory("new").await?;
@@ -177,17 +221,17 @@ impl Postgresql {
             layout.clear().await?;
             if format!("{error:#}").contains("No space left") {
                 bail!(
-                    "the disk is full; free some space, or delete this copy's old data in {}",
+                    "the disk is full; free some space, or move this copy's old data in {} elsewhere",
                     self.site.directory.data.display()
                 );
             }
             return Err(error);
         }
         own_files::copy(&self.site.directory.data, &new, is_related).await?;
-        self.install(&new, rebuilt, Some(&layout))?;
+        let former = self.install(&new, rebuilt, Some(&layout))?;
         self.standby.clones += 1;
         log(&format!("cloned {}", upstream.node));
-        Ok(())
+        Ok(former)
     }
 
     /// `pg_rewind` needs a cleanly stopped server, and its own crash recovery fails on replicas and on Debian's layout.
@@ -196,26 +240,25 @@ impl Postgresql {
         self.remove_slots().await?;
         match Control::read(&directory.data)?.state {
             ControlState::StoppedPrimary | ControlState::StoppedReplica | ControlState::Backup => Ok(()),
-            // Single-user mode admits no clients.
-            ControlState::Primary | ControlState::StoppingPrimary => {
-                directory.mark_as_primary()?;
-                remove_all(directory.data.join("postmaster.pid")).await?;
-                let ran = tool::run_reporting(self.site.postgres(&["--single"]).args(RECOVERY), |_| ()).await?;
-                directory.mark_as_standby()?;
-                if Control::read(&directory.data)?.state == ControlState::StoppedPrimary {
-                    Ok(())
-                } else {
-                    ran.output().map(drop)
-                }
-            }
+            ControlState::Primary | ControlState::StoppingPrimary => self.run_single_user().await,
             ControlState::Replica => {
-                self.start_server(orders, Start::Isolated).await?;
-                while self.site.directory.lock_file().get(7).is_none_or(|status| status != "standby") {
-                    self.is_server_ready()?;
-                    sleep(SOON).await;
-                }
+                self.start_isolated(orders).await?;
                 self.shut_down(RECEIVERS_GRACE).await
             }
+        }
+    }
+
+    /// Starts and cleanly stops a primary. Single-user mode admits no clients.
+    pub(super) async fn run_single_user(&self) -> Result<()> {
+        let directory = &self.site.directory;
+        directory.mark_as_primary()?;
+        remove_all(directory.data.join("postmaster.pid")).await?;
+        let ran = tool::run_reporting(self.site.postgres(&["--single"]).args(RECOVERY), |_| ()).await?;
+        directory.mark_as_standby()?;
+        if Control::read(&directory.data)?.state == ControlState::StoppedPrimary {
+            Ok(())
+        } else {
+            ran.output().map(drop)
         }
     }
 
@@ -239,7 +282,7 @@ impl Postgresql {
     }
 
     /// Makes `new` the data directory, and keeps the previous one. An interruption leaves no data directory, and so a new clone.
-    fn install(&self, new: &Path, rebuilt: LogIndex, layout: Option<&Layout>) -> Result<()> {
+    fn install(&self, new: &Path, rebuilt: LogIndex, layout: Option<&Layout>) -> Result<Option<PathBuf>> {
         Directory::write_marker(new, rebuilt)?;
         let directory = &self.site.directory;
         let data = &directory.data;
@@ -254,9 +297,11 @@ impl Postgresql {
                 .with_context(|| format!("cannot rename {}", data.display()))?;
             log(&format!("the previous data is kept in {}", aside.display()));
         }
+        locations::forget_identities(directory)?;
         layout.map_or(Ok(()), |layout| layout.install(new, &aside, &suffix))?;
         fs::rename(new, data).and_then(|()| sync_parent(data))?;
         directory.end_rewind()?;
-        directory.set_promoted_by_hand(false)
+        directory.set_promoted_by_hand(false)?;
+        Ok(Some(aside).filter(|aside| aside.exists()))
     }
 }

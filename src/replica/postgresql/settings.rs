@@ -65,7 +65,8 @@ impl Postgresql {
             self.reload_server().await?;
         }
         self.server()?.must_reload = false;
-        admitted.map(drop)
+        admitted?;
+        self.maintain_files(orders)
     }
 
     /// Adopts the package's configuration if it has changed and passes its trial. Returns whether it did.

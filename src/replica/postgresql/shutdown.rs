@@ -11,20 +11,25 @@ use tokio::time::{sleep, timeout};
 
 use super::Postgresql;
 use super::config::ROLE;
-use super::primary::{CHECKPOINT_LIMIT, Leadership, POLL};
+use super::disk::SLOW;
+use super::divergence::LastSeen;
+use super::handover::{self, Receivers};
+use super::primary::{Leadership, POLL};
 use super::process::Server;
-use super::sql::{Link, QUICK};
+use super::readiness::find_running_defect;
+use super::sql::QUICK;
 use super::wal::{Control, ControlState};
-use crate::engine::replication::{Positions, Role};
+use crate::engine::replication::{Positions, Role, StopPlan, WalEnd};
 use crate::host::clock::boot_now;
 use crate::host::procfs;
 use crate::replica::controller::{STEADY, log};
 
 /// How long WAL receivers may take to confirm.
 pub(super) const RECEIVERS_GRACE: Duration = Duration::from_millis(500);
-/// How long the archiver may continue after the shutdown checkpoint. Its remaining files are archived later.
+/// How long the archiver may continue after the shutdown checkpoint. Its running command is left to finish, and its remaining
+/// files are archived later.
 pub(super) const ARCHIVER_GRACE: Duration = Duration::from_secs(5);
-/// How long sessions may take to end while a standby waits.
+/// How long sessions may take to end after a failure. A kill loses the commits that are still in the WAL buffers.
 const SESSIONS_GRACE: Duration = Duration::from_secs(10);
 
 impl Postgresql {
@@ -32,36 +37,70 @@ impl Postgresql {
     pub(super) async fn stop_primary(&mut self) -> Result<()> {
         self.leadership = Leadership::default();
         let limit = self.database.disk_timeout().duration();
+        if self.stop_plan().catch_up.0 > 0 && self.disk.check().await.is_ok() {
+            self.note_last_seen(LastSeen::Stopping);
+        }
         // A hung server would ignore the request to stop.
         self.server()?.check_postmaster().await?;
-        // The preparation only shortens the downtime, so its result is ignored.
-        let mut preparation = Box::pin(prepare(self.server()?.new_link()?));
-        while timeout(STEADY, &mut preparation).await.is_err() && !self.disk.has_hung_for(limit) {}
+        let mut preparation = Box::pin(handover::prepare(self.server()?.new_link()?, self.shared.clone()));
+        // A failed preparation loses nothing, because the successor needs the final position.
+        let receivers = loop {
+            match timeout(STEADY, &mut preparation).await {
+                Ok(prepared) => break prepared.unwrap_or_default(),
+                Err(_) if self.disk.has_hung_for(limit) => break Receivers::default(),
+                Err(_) => {}
+            }
+        };
         drop(preparation);
         self.begin_shutdown();
         let has_standby = self.guidance().is_some_and(|it| it.has_standby);
+        let sessions_grace = self.stop_plan().catch_up.duration().max(SESSIONS_GRACE);
         let began = boot_now();
         let mut stopped_at = None;
         while self.server()?.is_running() {
             let (state, now) = (Control::read(&self.site.directory.data)?.state, boot_now());
             if self.disk.has_hung_for(limit)
-                || (has_standby && state == ControlState::Primary && began + SESSIONS_GRACE <= now)
+                || (has_standby && state == ControlState::Primary && began + sessions_grace <= now)
             {
                 log("killing the server, whose shutdown makes no progress");
                 self.server()?.kill();
                 return Ok(());
             }
+            let mut awaited = self.server()?.senders(true);
+            let released: Vec<Pid> = awaited.extract_if(.., |sender| receivers.released.contains(sender)).collect();
             if state == ControlState::StoppedPrimary {
-                if *stopped_at.get_or_insert(now) + RECEIVERS_GRACE <= now || self.server()?.senders(true).is_empty() {
+                let since = *stopped_at.get_or_insert(now);
+                let is_done = awaited.is_empty() && (released.is_empty() || began + RECEIVERS_GRACE <= now);
+                if is_done || since + receivers.grace <= now {
                     break;
                 }
             } else if began + RECEIVERS_GRACE <= now {
-                self.server()?.senders(false).into_iter().for_each(|sender| _ = kill(sender, Signal::SIGTERM));
+                for sender in self.server()?.senders(false).into_iter().chain(released) {
+                    let _ = kill(sender, Signal::SIGTERM);
+                }
             }
             sleep(POLL).await;
         }
+        self.report_final_position().await?;
         // From here on, even a start by hand cannot make it a second primary.
         self.site.directory.mark_as_standby()
+    }
+
+    pub(super) fn stop_plan(&self) -> StopPlan {
+        self.guidance().map(|guidance| guidance.stop).unwrap_or_default()
+    }
+
+    /// Only a shutdown checkpoint proves that the WAL on disk is complete.
+    async fn report_final_position(&self) -> Result<()> {
+        let is_complete = Control::read(&self.site.directory.data)?.state == ControlState::StoppedPrimary;
+        let binding = self.shared.inputs.borrow().binding.filter(|_| is_complete);
+        if let Some((binding, (wal, tail))) = binding.zip(self.scan(0).await?) {
+            let seen = if self.stop_plan().is_failover { LastSeen::FailedAt } else { LastSeen::StoppedAt };
+            self.note_last_seen(seen(tail.end));
+            let end = WalEnd { token: binding.token, timeline: wal.history.timeline, position: tail.end };
+            self.shared.details.borrow_mut().wal_end = Some(end);
+        }
+        Ok(())
     }
 
     pub(super) fn begin_shutdown(&mut self) {
@@ -90,7 +129,7 @@ impl Postgresql {
             if matches!(state, ControlState::StoppedPrimary | ControlState::StoppedReplica)
                 && *stopped_at.get_or_insert(boot_now()) + grace <= boot_now()
             {
-                server.kill();
+                self.archiver.adopt(server.kill_except_commands());
             }
         }
         // Killed processes take a moment to release the shared memory.
@@ -101,37 +140,31 @@ impl Postgresql {
         };
         let _ = timeout(QUICK, released).await;
         self.server = None;
+        // The server may have emptied a tablespace since the last check.
+        let _ = timeout(SLOW, find_running_defect(&self.site)).await;
         Ok(())
     }
-}
-
-/// Does the slow part of a shutdown while clients are still served.
-async fn prepare(mut link: Link) -> Result<()> {
-    link.execute("CHECKPOINT", CHECKPOINT_LIMIT).await?;
-    let position = link.execute("SELECT pg_current_wal_flush_lsn()", QUICK).await?;
-    let silent =
-        format!("FROM pg_stat_replication WHERE usename = '{ROLE}' AND NOT coalesce(flush_lsn >= '{position}', false)");
-    let deadline = boot_now() + RECEIVERS_GRACE;
-    while link.execute(&format!("SELECT count(*) {silent}"), QUICK).await? != "0" {
-        if deadline <= boot_now() {
-            return link.execute(&format!("SELECT pg_terminate_backend(pid) {silent}"), QUICK).await.map(drop);
-        }
-        sleep(POLL).await;
-    }
-    Ok(())
 }
 
 impl Server {
     /// Kills every process. One that waits for a disk exits later, but never runs again.
     pub(super) fn kill(&mut self) {
+        for group in self.kill_except_commands() {
+            let _ = killpg(group, Signal::SIGKILL);
+        }
+    }
+
+    /// Returns the killed children. Each led a process group, which includes its archive or restore command.
+    fn kill_except_commands(&mut self) -> Vec<Pid> {
         // A stopped postmaster forks nothing, and keeps the process IDs of its children from being reused.
         let _ = self.signal(Signal::SIGSTOP);
-        for child in self.children() {
-            // Each child leads a process group, which includes its archive command.
-            let _ = killpg(child, Signal::SIGKILL).or_else(|_| kill(child, Signal::SIGKILL));
+        let children = self.children();
+        for child in &children {
+            let _ = kill(*child, Signal::SIGKILL);
         }
         let _ = self.signal(Signal::SIGKILL);
         self.request_stop();
+        children
     }
 
     fn children(&self) -> Vec<Pid> {

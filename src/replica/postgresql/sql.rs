@@ -20,7 +20,7 @@ const OPTIONS: &str = "-c synchronous_commit=local -c log_duration=off \
     -c log_min_duration_statement=-1 -c log_min_error_statement=panic -c password_encryption=scram-sha-256 \
     -c pg_stat_statements.track_utility=off -c default_transaction_isolation=read\\ committed";
 /// The same for settings that need no superuser.
-const LIMITS: &str = "-c statement_timeout=0 -c idle_session_timeout=0 -c lock_timeout=0 -c jit=off";
+const LIMITS: &str = "-c statement_timeout=0 -c idle_session_timeout=0 -c lock_timeout=0 -c jit=off -c role=none";
 /// Unaligned tuples only, without a startup file or a password prompt.
 const FLAGS: &str = "-AtqwX";
 const END: &str = "end of result";
@@ -79,6 +79,11 @@ impl Link {
             session: None,
             client_error: None,
         }
+    }
+
+    /// A link to another database of the same server.
+    pub(super) fn to_database(&self, name: &str) -> Self {
+        Self { target: format!("{} dbname={}", self.target, connection_value(name)), ..self.duplicate() }
     }
 
     pub(super) async fn connect(&self, slot: Slot) -> Result<Session> {

@@ -8,13 +8,14 @@ use serde::Deserialize;
 use super::config::standby_names;
 use super::directory::Directory;
 use super::installation::TOOL_LIMIT;
-use super::process::Start;
+use super::process::{Server, Start};
+use super::readiness::find_defect;
 use super::shutdown::{ARCHIVER_GRACE, RECEIVERS_GRACE};
 use super::slots::{ReplicationSlot, SLOTS};
 use super::timeline::{Obstacle, lsn};
 use super::upstream::RETRY;
 use super::wal::{Control, ControlState};
-use super::{Postgresql, own_files};
+use super::{Postgresql, locations, own_files};
 use crate::engine::replication::{Binding, Content, Orders, Positions, Role, SyncState};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
@@ -67,6 +68,8 @@ pub(super) struct Standby {
     /// The end of the WAL at the last scan, and since when the next record appears damaged.
     pub scanned: u64,
     pub suspect: Option<BootTime>,
+    /// The claim and the end of the WAL for which the stopped copy was found to have no outside writes.
+    pub judged: Option<(LogIndex, u64)>,
     pub unreachable_since: Option<BootTime>,
     pub obstacle: Option<Obstacle>,
     /// Rewinds and clones since the copy last followed.
@@ -97,25 +100,37 @@ impl Postgresql {
             }
             bail!(self.hung_disk());
         }
-        let is_new_seed =
-            |is_seed: bool| orders.dataset.is_none() && orders.state == Some(SyncState::InSync) && !is_seed;
-        if self.server.as_ref().is_some_and(|server| server.is_stopping || is_new_seed(server.is_seed)) {
+        let must_stop = |server: &Server| {
+            server.is_stopping || (orders.is_seed() && !server.is_seed) || self.readiness.defect().is_some()
+        };
+        if self.server.as_ref().is_some_and(must_stop) {
             let is_awaited = candidacy.is_some() || orders.min_copies > 1;
             self.shut_down(if is_awaited { RECEIVERS_GRACE } else { ARCHIVER_GRACE }).await?;
         }
-        let (content, _) = self.inspect()?;
+        self.defect = None;
+        if self.server.is_none() && orders.state.is_some() {
+            if orders.is_seed() {
+                locations::forget_identities(&self.site.directory)?;
+            }
+            self.defect = find_defect(&self.site).await?;
+            self.detect_manual_promotion(orders).await?;
+        }
+        let (content, rebuilt) = self.inspect()?;
         if orders.state.is_none() {
             self.shut_down(RECEIVERS_GRACE).await?;
             self.shared.observe(|seen| seen.needs_rebuild = content == Content::Empty);
             return Ok(STEADY);
         }
+        self.report_stopped_timeline(orders, content);
+        let is_replacing = orders.rebuild.is_some_and(|rebuild| rebuild.replace && rebuild.index > rebuilt);
+        let protected = self.protect_outside_writes(orders, is_replacing);
         if orders.state == Some(SyncState::InSync) && orders.upstream.is_some() {
             self.report_wal_end().await;
         }
         if self.server.is_none() && self.site.directory.is_in_use() {
             self.shared.observe(|seen| seen.is_in_use = true);
             bail!(
-                "a PostgreSQL server that pkgctl did not start is using {} and has to stop first",
+                "a PostgreSQL server that pkgctl did not start is using {} and has to stop first; stop it with `pg_ctl stop`",
                 self.site.directory.data.display()
             );
         }
@@ -124,6 +139,7 @@ impl Postgresql {
             seen.problem = seen.problem.take().filter(|_| !seen.is_in_use);
             seen.is_in_use = false;
         });
+        protected?;
         if self.server.is_none() {
             self.set_stuck(false);
             self.take_over(orders)?;
@@ -158,6 +174,10 @@ impl Postgresql {
     pub(super) fn inspect(&mut self) -> Result<(Content, LogIndex)> {
         let (content, rebuilt) = match self.site.directory.inspect()? {
             (Content::Data { .. }, _) if self.site.directory.is_rewinding() => (Content::Damaged, LogIndex(0)),
+            // The marker stays, so that the copy counts again if its disk was only not mounted.
+            (Content::Data { dataset, .. }, rebuilt) if self.defect.is_some() => {
+                (Content::Data { dataset, id: None }, rebuilt)
+            }
             found => found,
         };
         self.shared.observe(|seen| (seen.content, seen.rebuilt) = (content, rebuilt));
@@ -168,6 +188,12 @@ impl Postgresql {
         match content {
             Content::Empty if orders.initialize => self.initialize().await.map(|()| Duration::ZERO),
             Content::Data { dataset, .. } if orders.dataset.is_some_and(|ours| ours != dataset) => Ok(STEADY),
+            Content::Data { .. } if let Some(defect) = self.defect.clone() => {
+                self.set_obstacle(Some(Obstacle::Incomplete));
+                // The agent gives up on a candidate only if it has no activity.
+                self.set_activity(None);
+                bail!("{defect}; mount the original, or wait for a clone of another in-sync copy")
+            }
             Content::Data { id: None, .. } => {
                 Directory::write_marker(&self.site.directory.data, LogIndex(0)).map(|()| Duration::ZERO)
             }
@@ -251,11 +277,11 @@ impl Postgresql {
         let status = self.status().await?;
         if status.as_ref().is_some_and(|status| !status.is_replica) {
             self.site.directory.set_promoted_by_hand(true).unwrap_or_else(|error| log(&format!("{error:#}")));
-            bail!(Fatal(
-                "the server was promoted outside pkgctl; its data will be set aside and replaced by a clone".to_owned()
-            ));
+            bail!(Fatal("the server was promoted outside pkgctl, and is stopped; its data is kept".to_owned()));
         }
         self.shared.observe(|seen| seen.role = Role::Replica);
+        // PostgreSQL fails to promote a replica whose signal file was removed.
+        self.site.directory.write_standby_signal()?;
         // A candidate needs only the standby names, and must not be held up by another setting.
         let has_names = status.as_ref().is_some_and(|status| status.names == standby_names(orders));
         if candidacy.is_none() || !has_names {

@@ -8,6 +8,8 @@ use futures::FutureExt;
 use futures::future::RemoteHandle;
 use serde::Deserialize;
 
+use super::primary::ROLE_STATE;
+use super::sql::QUICK;
 use super::{Postgresql, in_background, locations};
 use crate::engine::BootTime;
 use crate::engine::replication::Warning;
@@ -33,6 +35,8 @@ struct Row {
     idle_slots: Option<String>,
     #[serde(skip)]
     client_error: Option<String>,
+    #[serde(skip)]
+    role: Option<String>,
 }
 
 #[derive(Default)]
@@ -46,6 +50,11 @@ pub(super) struct Survey {
 impl Survey {
     pub(super) fn repeat(&mut self) {
         (self.running, self.next_at) = (None, None);
+    }
+
+    /// The state of the replication role, once after each survey.
+    pub(super) fn take_role(&mut self) -> Option<String> {
+        self.last.role.take()
     }
 }
 
@@ -68,7 +77,8 @@ impl Postgresql {
             (Some(mut link), None) if self.survey.next_at.is_none_or(|at| at <= boot_now()) => {
                 self.survey.running = Some(in_background(async move {
                     let row = link.query(include_str!("survey.sql")).await?;
-                    Ok(Row { client_error: link.client_error, ..row })
+                    let role = link.execute(ROLE_STATE, QUICK).await.ok();
+                    Ok(Row { client_error: link.client_error, role, ..row })
                 }));
             }
             (Some(_), None) => {}
@@ -132,6 +142,9 @@ impl Postgresql {
             Warning::new(true, format!("a new session fails: {error}"), remedy)
         }));
         details.warnings.extend(self.archiver.warning.clone());
+        details.warnings.extend(self.seed_warning.clone());
+        details.warnings.extend(self.leadership.later_timelines.warning.clone());
+        details.kept = self.site.directory.kept();
         details.warnings.extend(self.rejection.as_ref().map(|rejection| rejection.warning.clone()));
     }
 }

@@ -1,19 +1,26 @@
 -- The periodic survey of a running server; see survey.rs.
 WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings),
 settings AS MATERIALIZED (
-    SELECT name, boot_val, source, pending_restart,
+    SELECT name, boot_val, source, pending_restart, setting,
+        CASE WHEN vartype <> 'bool' THEN value WHEN lower(value) ~ '^(on|t|y|1)' THEN 'on' ELSE 'off' END AS value
+    FROM pg_settings s,
         -- These sources hide the configured value.
-        CASE WHEN source IN ('client', 'command line', 'override')
+        LATERAL (SELECT CASE WHEN source IN ('client', 'command line', 'override')
             THEN coalesce((SELECT f.setting FROM files f WHERE lower(f.name) = lower(s.name) ORDER BY seqno DESC LIMIT 1), boot_val)
-            ELSE setting END AS value
-    FROM pg_settings s WHERE context <> 'internal' AND (source <> 'default' OR pending_restart)
+            ELSE s.setting END AS value) configured
+    WHERE context <> 'internal' AND (source <> 'default' OR pending_restart)
 )
 SELECT
     -- These errors make the server ignore every reload, including a change of the wait set.
     (SELECT format('%s in %s, line %s', error, sourcefile, sourceline) FROM files
         WHERE error ~ '^(syntax error|unrecognized|could not open)' LIMIT 1) AS file_error,
-    ARRAY(SELECT name FROM settings
-        WHERE CASE source WHEN 'command line' THEN name = 'ssl' AND value = 'on' ELSE pending_restart END) AS pending_restart,
+    -- A reload cannot change the options that pkgctl has derived from the files.
+    ARRAY(SELECT name FROM settings WHERE CASE
+        WHEN source <> 'command line' THEN pending_restart
+        WHEN name = 'ssl' THEN value = 'on' AND (SELECT source FROM settings WHERE name = 'ssl_cert_file') = 'command line'
+        WHEN name = 'wal_keep_size' AND value ~ '^\d+ *([kMGT]?B)?$'
+            THEN pg_size_bytes(regexp_replace(value, '(\d) *$', '\1MB')) > setting::bigint << 20
+    END) AS pending_restart,
     (SELECT coalesce(jsonb_object_agg(name, value), '{}') FROM settings WHERE value IS DISTINCT FROM boot_val) || jsonb_build_object(
         'PostgreSQL version', current_setting('server_version_num'),
         'collation version', (SELECT string_agg(DISTINCT pg_database_collation_actual_version(oid), ',') FROM pg_database),

@@ -19,6 +19,8 @@ pub(super) enum Obstacle {
     LacksWal,
     #[error("the copy's WAL is damaged")]
     Damaged,
+    #[error("the copy is incomplete")]
+    Incomplete,
 }
 
 impl History {
@@ -40,6 +42,33 @@ impl History {
     /// The position at which this timeline began.
     pub(super) fn start(&self) -> u64 {
         self.ancestors.last().map_or(0, |(_, end)| *end)
+    }
+
+    /// Whether this history includes all WAL of `timeline` up to `position`, or does not know that timeline.
+    pub(super) fn has_not_abandoned(&self, timeline: u32, position: u64) -> bool {
+        self.ancestors.iter().all(|(ancestor, left)| *ancestor != timeline || position <= *left)
+    }
+
+    /// The position at which two histories part. None if they are the same.
+    pub(super) fn fork(&self, other: &Self) -> Option<u64> {
+        let steps = |it: &Self| it.ancestors.iter().copied().chain([(it.timeline, u64::MAX)]).collect::<Vec<_>>();
+        let mut common = 0;
+        for ((timeline, left), (other_timeline, other_left)) in steps(self).into_iter().zip(steps(other)) {
+            if timeline != other_timeline {
+                return Some(common);
+            }
+            common = left.min(other_left);
+            if left != other_left {
+                return Some(common);
+            }
+        }
+        None
+    }
+
+    /// Whether `later` descends from this timeline.
+    pub(super) fn is_ancestor_of(&self, later: &Self) -> bool {
+        later.ancestors.starts_with(&self.ancestors)
+            && later.ancestors.get(self.ancestors.len()).is_some_and(|(timeline, _)| *timeline == self.timeline)
     }
 
     /// Compares a copy whose WAL ends at `end` with a primary that has since flushed up to `flushed`.
@@ -65,6 +94,24 @@ pub(super) fn lsn(position: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn histories_part_where_the_first_of_them_leaves_a_common_timeline() {
+        let history = "1 0/100\n3 0/300";
+        let primary = History::parse(4, history);
+        for (timeline, text, fork, is_ancestor) in [
+            (1, "", Some(0x100), true),
+            (3, "1 0/100", Some(0x300), true),
+            (2, "1 0/100", Some(0x100), false),
+            (2, "1 0/80", Some(0x80), false),
+            (4, "1 0/100\n3 0/400", Some(0x300), false),
+            (5, "1 0/100\n3 0/300\n4 0/500", Some(0x500), false),
+            (4, history, None, false),
+        ] {
+            let own = History::parse(timeline, text);
+            assert_eq!((own.fork(&primary), own.is_ancestor_of(&primary)), (fork, is_ancestor), "{timeline} {text}");
+        }
+    }
 
     #[test]
     fn only_wal_outside_the_history_of_the_primary_is_divergence() {

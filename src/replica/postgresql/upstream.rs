@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::Postgresql;
 use super::config::{application_name, literal};
+use super::divergence::{LastSeen, Verdict};
 use super::process::Start;
 use super::shutdown::RECEIVERS_GRACE;
 use super::sql::{Link, QUICK};
@@ -48,6 +49,10 @@ pub(super) struct Probe {
 }
 
 impl Probe {
+    pub(super) fn history(&self) -> History {
+        History::parse(self.timeline, self.history.as_deref().unwrap_or_default())
+    }
+
     /// Before the first checkpoint on its new timeline, `pg_rewind` would find nothing to do.
     pub(super) fn can_rewind(&self) -> bool {
         self.checkpointed == self.timeline
@@ -110,7 +115,16 @@ impl Postgresql {
         let previous = std::mem::replace(&mut self.standby.scanned, scanned.as_ref().map_or(0, |(_, tail)| tail.end));
         let Some(probe) = self.probe(orders, upstream).await? else { return Ok(None) };
         let redo = Control::read(&self.site.directory.data)?.redo;
-        let history = History::parse(probe.timeline, probe.history.as_deref().unwrap_or_default());
+        let history = probe.history();
+        // A start as a replica would erase some of the evidence.
+        let subject = Some((upstream.claim, self.standby.scanned));
+        if self.server.is_none() && self.standby.judged != subject {
+            if self.judge(&history).await? == Verdict::Outside {
+                self.site.directory.set_outside_writes(true)?;
+                return Ok(None);
+            }
+            self.standby.judged = subject;
+        }
         let obstacle = match scanned {
             _ if self.site.directory.was_promoted_by_hand() => Some(Obstacle::SameTimeline),
             None => Some(if self.server.is_some() { Obstacle::LacksWal } else { Obstacle::Damaged }),
@@ -208,6 +222,15 @@ impl Postgresql {
         if matches!(self.server()?.start, Start::FromArchive(_)) {
             // A promotion must not depend on the archive.
             return self.shut_down(RECEIVERS_GRACE).await.map(|()| SOON);
+        }
+        // Before the copy joins, a restart delays no commit. After its promotion, it would cause downtime.
+        let raised = self.server()?.raised_limits.clone();
+        if !raised.is_empty() && self.raised_limits(Start::Replica).await?.len() < raised.len() {
+            log("restarting the replica, because the primary has lowered its limits (such as max_connections)");
+            return self.shut_down(RECEIVERS_GRACE).await.map(|()| SOON);
+        }
+        if let Some(id) = self.site.directory.id() {
+            self.note_last_seen(LastSeen::Replica(id));
         }
         let target = self.standby.target.filter(|_| status.is_none());
         self.standby = Standby { target, scanned: self.standby.scanned, ..Standby::default() };

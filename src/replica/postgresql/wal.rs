@@ -19,8 +19,15 @@ const ALIGNMENT: u64 = 8;
 /// Page flags: the page continues a record, or replaces the rest of a record that a crash left incomplete.
 const CONTINUES: u16 = 1;
 const OVERWRITES: u16 = 8;
-/// The record type that ends a segment early.
+/// Resource managers, and the types of their records. A switch ends a segment early.
+const RM_XLOG: u8 = 0;
+const XLOG_CHECKPOINT_SHUTDOWN: u8 = 0x00;
 const XLOG_SWITCH: u8 = 0x40;
+const XLOG_END_OF_RECOVERY: u8 = 0x90;
+const RM_XACT: u8 = 1;
+const XACT_TYPE_MASK: u8 = 0x70;
+/// `COMMIT`, `PREPARE TRANSACTION` and `COMMIT PREPARED`.
+const XACT_COMMITS: [u8; 3] = [0x00, 0x10, 0x30];
 
 /// The state of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,10 +97,20 @@ pub(super) struct Tail {
     pub reach: u64,
 }
 
+/// A summary of some WAL. Every run of a primary begins with a restart: a shutdown checkpoint or the end of a recovery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Activity {
+    pub has_commits: bool,
+    pub has_restart: bool,
+    pub has_commits_after_restart: bool,
+}
+
 struct Record {
     start: u64,
     previous: u64,
     end: u64,
+    is_commit: bool,
+    is_restart: bool,
 }
 
 impl Wal {
@@ -104,7 +121,7 @@ impl Wal {
             .iter()
             .rev()
             .find_map(|name| Some((timeline_of(name)?, segment_header(&directory, name)?)))?;
-        let history = fs::read(directory.join(format!("{timeline:08X}.history"))).unwrap_or_default();
+        let history = fs::read(directory.join(history_name(timeline))).unwrap_or_default();
         let history = History::parse(timeline, &String::from_utf8_lossy(&history));
         Some(Self {
             directory,
@@ -135,6 +152,23 @@ impl Wal {
             }
             (previous, end) = (Some(record.start), record.end);
         }
+    }
+
+    /// Summarizes the WAL between two record boundaries, and a restart just before it. None if part of it is unreadable.
+    pub(super) fn activity(&mut self, from: u64, end: u64) -> Option<Activity> {
+        let mut activity = Activity::default();
+        let mut position = from;
+        while position < end {
+            let record = self.record(position).ok()?;
+            if position == from {
+                activity.has_restart = self.record(record.previous).is_ok_and(|previous| previous.is_restart);
+            }
+            activity.has_restart |= record.is_restart;
+            activity.has_commits |= record.is_commit;
+            activity.has_commits_after_restart |= record.is_commit && activity.has_restart;
+            position = record.end;
+        }
+        Some(activity)
     }
 
     /// Whether the newest segment has a valid page after `position`.
@@ -181,9 +215,16 @@ impl Wal {
         if crc32c::crc32c_append(crc32c::crc32c(body), &header[..20]) != u32::from_ne_bytes(field(header, 20)) {
             return Err(position - 1);
         }
-        let is_switch = header[17] == 0 && header[16] & 0xf0 == XLOG_SWITCH;
+        let (kind, manager) = (header[16] & 0xf0, header[17]);
+        let is_switch = manager == RM_XLOG && kind == XLOG_SWITCH;
         let end = position.next_multiple_of(if is_switch { segment_size } else { ALIGNMENT });
-        Ok(Record { start, previous: u64::from_ne_bytes(field(header, 8)), end })
+        Ok(Record {
+            start,
+            previous: u64::from_ne_bytes(field(header, 8)),
+            end,
+            is_commit: manager == RM_XACT && XACT_COMMITS.contains(&(kind & XACT_TYPE_MASK)),
+            is_restart: manager == RM_XLOG && [XLOG_CHECKPOINT_SHUTDOWN, XLOG_END_OF_RECOVERY].contains(&kind),
+        })
     }
 
     /// A new timeline begins with a copy of the unfinished segment, so a page can be in several files.
@@ -218,6 +259,14 @@ pub(super) fn segment_header(directory: &Path, name: &str) -> Option<SegmentHead
 
 pub(super) fn segment_name(timeline: u32, position: u64, segment_size: u64) -> String {
     format!("{timeline:08X}{:08X}{:08X}", position >> 32, (position & 0xffff_ffff) / segment_size)
+}
+
+pub(super) fn history_name(timeline: u32) -> String {
+    format!("{timeline:08X}.history")
+}
+
+pub(super) fn is_segment_name(name: &str) -> bool {
+    name.len() == 24 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The timeline in the name of a segment or a history file.

@@ -44,6 +44,12 @@ pub fn shell(bench: &Bench, database: &Database, node: &str, script: &str) -> St
     ran.stdout.trim().to_owned()
 }
 
+/// The first code block in this language under a heading of a guide.
+pub fn example(guide: &'static str, heading: &str, language: &str) -> &'static str {
+    let (_, section) = guide.split_once(&format!("## {heading}\n")).expect(heading);
+    section.split("```").find_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).expect(language)
+}
+
 /// The path of a WAL archive that all nodes can write to.
 pub fn archive(bench: &Bench) -> String {
     let path = bench.lab.scratch().join("archive");
@@ -70,7 +76,7 @@ impl Pair {
     }
 
     #[track_caller]
-    pub(super) fn shell(&self, node: &str, script: &str) -> String {
+    pub fn shell(&self, node: &str, script: &str) -> String {
         shell(&self.bench, &self.database, node, script)
     }
 
@@ -107,6 +113,27 @@ impl Pair {
     pub(super) fn diverge(&self, node: &str) {
         self.bench.lab.cut(node, Direction::Both).unwrap();
         self.shell(node, "psql -c 'SET synchronous_commit = local; CREATE TABLE diverged ()'");
+    }
+
+    /// Blocks or unblocks replication to a node, and nothing else.
+    pub(super) fn block_replication(&self, node: &str, is_blocked: bool) {
+        let rules = match is_blocked {
+            true => "table inet test { chain input { type filter hook input priority 0; tcp sport 5432 drop; }; }",
+            false => "delete table inet test",
+        };
+        let ran = self.bench.lab.run_in(node, &["nft", rules], PATIENCE).unwrap();
+        assert!(ran.success(), "{}", ran.stderr);
+    }
+
+    /// Waits until the ledger, from which notifications are sent, has an event of this kind. Returns its text.
+    #[track_caller]
+    pub(super) fn until_event(&self, kind: &str) -> String {
+        let find = || {
+            let events = self.bench.package()["events"].as_array().cloned().unwrap_or_default();
+            events.into_iter().rfind(|event| event["what"] == kind).map(|event| event["why"].to_string())
+        };
+        self.bench.until(&format!("the event {kind} is recorded"), || find().is_some());
+        find().unwrap()
     }
 
     /// Completes a WAL segment, and returns its name.

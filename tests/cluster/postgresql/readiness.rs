@@ -1,0 +1,94 @@
+//! A copy is in sync only if it is whole, and ready only if it could serve clients.
+
+use super::{NODES, Pair, copy, until_copy};
+use crate::updates::expect;
+
+const DISK_BYTES: u64 = 600 << 20;
+/// A locale that only this node's server finds.
+const LOCALE: &str = "mkdir locales; cp -a /usr/lib/locale/C.utf8 locales; cp -a locales/C.utf8 locales/de_CH.utf8
+    echo LOCPATH=$PWD/locales >main/environment";
+/// Allocating is much cheaper than writing.
+const FILL: &str = "fallocate -l $(($(df --output=avail . | tail -n 1) - $LEFT))K filler";
+
+fn a_missing_locale_is_reported(pair: &Pair) {
+    pair.sql("n1", "CREATE DATABASE shop TEMPLATE template0 LOCALE 'de_CH.utf8'").unwrap();
+    pair.until_reported("n2", "warnings", "locale is incompatible");
+    expect(pair.ctl("doctor"), 1, "the database 'shop' refuses connections");
+    expect(pair.ctl("move testpkg1"), 4, "the database 'shop' refuses connections");
+    assert_eq!(copy(&pair.bench, "n2")["status"], "in_sync");
+    pair.sql("n1", "DROP DATABASE shop WITH (FORCE)").unwrap();
+    pair.bench.until("n2 is ready", || !copy(&pair.bench, "n2")["warnings"].to_string().contains("shop"));
+}
+
+fn managed_settings_and_files_are_restored(pair: &Pair) {
+    expect(pair.update_live(&NODES[..2], "settings = { ssl = false }\n"), 0, "is updated");
+    assert_eq!(pair.sql("n1", "SHOW ssl").as_deref(), Ok("on"));
+    pair.sql("n1", "ALTER ROLE pkgctl_replication NOLOGIN").unwrap();
+    pair.until_sql("n1", "SELECT rolcanlogin FROM pg_roles WHERE rolname = 'pkgctl_replication'", "t");
+    pair.shell("n2", "rm main/standby.signal main.pkgctl/pgpass");
+    pair.shell("n2", "until test -e main/standby.signal -a -e main.pkgctl/pgpass; do sleep 0.1; done");
+    pair.move_to("n2");
+}
+
+fn a_full_disk_is_named(pair: &Pair) {
+    pair.shell("n2", &format!("LEFT=50000; {FILL}"));
+    pair.until_reported("n2", "warnings", "nearly full");
+    expect(pair.ctl("doctor"), 1, "the disk of /run/database/main is nearly full");
+    assert_eq!(copy(&pair.bench, "n2")["status"], "in_sync");
+
+    // Commits must still fit into existing files.
+    pair.sql("n2", "ALTER TABLE writes ADD CONSTRAINT closed CHECK (false) NOT VALID; SELECT pg_switch_wal()").unwrap();
+    pair.sql("n2", "COMMENT ON TABLE writes IS 'closed'; CHECKPOINT").unwrap();
+    pair.shell("n2", "! cat /dev/zero >>filler");
+    pair.bench.lab.power_off("n1").unwrap();
+    pair.until_reported("n2", "problem", "No space left on device");
+    pair.shell("n2", "rm filler");
+    pair.sql("n2", "ALTER TABLE writes DROP CONSTRAINT closed").unwrap();
+    pair.is_served_by("n2");
+}
+
+#[lab]
+fn missing_locales_full_disks_and_changed_settings_are_reported_or_corrected() {
+    let small = |spec: pkgctl::lab::LabSpec| spec.small("n2", "database", DISK_BYTES);
+    let Some(pair) = Pair::with("vm", "", small) else { return };
+    pair.halt();
+    pair.shell("n1", LOCALE);
+    for node in &NODES[..2] {
+        pair.shell(node, "cp main.pkgctl/server.* main; echo ssl=on >>main/postgresql.conf");
+    }
+    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
+    a_missing_locale_is_reported(&pair);
+    managed_settings_and_files_are_restored(&pair);
+    a_full_disk_is_named(&pair);
+}
+
+#[lab]
+fn a_copy_that_has_lost_a_tablespace_is_never_promoted() {
+    let Some(pair) = Pair::new("") else { return };
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    for node in &NODES[..2] {
+        pair.shell(node, "mkdir space");
+    }
+    pair.sql("n1", "CREATE TABLESPACE space LOCATION '/run/database/space'").unwrap();
+    pair.sql("n1", "CREATE TABLE orders TABLESPACE space AS SELECT 1; CHECKPOINT").unwrap();
+    pair.until_sql("n2", "TABLE orders", "1");
+
+    // The replica's disk is lost just before the primary.
+    pair.shell("n2", "rm -r space/*");
+    lab.power_off("n1").unwrap();
+    bench.until("the package waits for n1", || {
+        assert_ne!(copy(bench, "n2")["role"], "primary");
+        pair.ctl("status testpkg1").1.contains("no current copy is available")
+    });
+    pair.until_reported("n2", "problem", "the tablespace /run/database/space is empty or missing");
+    expect(pair.ctl("replica seed testpkg1 --from n2 --accept-loss"), 4, "the tablespace");
+    lab.power_on("n1").unwrap();
+    pair.is_whole_with("n1");
+    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
+
+    // A copy of the files may be older than the rest.
+    pair.shell("n1", "cp -a space restored; mv space lost; mv restored space");
+    until_copy(bench, "n2", "primary", "in_sync");
+    pair.is_whole_with("n2");
+    assert_eq!((pair.clones("n1"), pair.sql("n1", "TABLE orders")), (1, Ok("1".to_owned())));
+}
