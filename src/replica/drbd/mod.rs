@@ -11,6 +11,7 @@
 //!   disk, which prevents its promotion (R2).
 //! - A failed disk is attached again only if its copy is not in sync.
 //! - A secondary connects only while a primary is running, so DRBD never chooses the direction of a resynchronization.
+//! - A failover causes no split-brain, so one proves writes outside pkgctl. Only an operator's rebuild discards them (R16).
 //! - A copy is admitted when the primary sees protocol C and `UpToDate/UpToDate` after the `Join` (R6).
 
 mod config;
@@ -61,8 +62,6 @@ pub(super) struct Drbd {
     attempts: u32,
     retry_at: BootTime,
     rebuilt: LogIndex,
-    /// The next connection may resolve a split-brain against this copy.
-    discards: bool,
     had_wait_set: bool,
 }
 
@@ -79,7 +78,6 @@ impl Drbd {
             attempts: 0,
             retry_at: boot_now(),
             rebuilt: LogIndex(0),
-            discards: false,
             had_wait_set: false,
         }
     }
@@ -190,31 +188,44 @@ impl Drbd {
     async fn rebuild(&mut self, orders: &Orders) -> Result<()> {
         let is_due = |index| index > self.rebuilt && orders.upstream.is_some();
         let Some(rebuild) = orders.rebuild.filter(|rebuild| is_due(rebuild.index)) else { return Ok(()) };
-        self.shared.observe(|seen| seen.following = None);
-        self.may_attach = true;
-        self.drbdadm(&["down"]).await?;
         if rebuild.replace {
+            self.shared.observe(|seen| seen.following = None);
+            self.may_attach = true;
+            self.drbdadm(&["down"]).await?;
             self.drbdadm(&["create-md", "--force"]).await?;
         }
-        (self.rebuilt, self.discards, self.attempts) = (rebuild.index, true, 0);
-        self.shared.observe(|seen| (seen.rebuilt, seen.needs_rebuild) = (rebuild.index, false));
+        (self.rebuilt, self.attempts) = (rebuild.index, 0);
+        self.shared.observe(|seen| seen.rebuilt = rebuild.index);
         Ok(())
+    }
+
+    /// Whether DRBD would resolve a split-brain against this copy. A bitmap UUID shows that it was a primary without its peer.
+    async fn would_discard_writes(&self, status: &Status) -> Result<bool> {
+        if status.disk == Disk::Inconsistent || !self.drbdadm(&["connect", "-d"]).await?.contains("discard-secondary") {
+            return Ok(false);
+        }
+        let identifiers = self.drbdadm(&["get-gi"]).await?;
+        let bitmap = identifiers.split(':').nth(1).and_then(|uuid| u64::from_str_radix(uuid, 16).ok());
+        // The lowest bit is a flag.
+        Ok(bitmap.context("`drbdadm get-gi` prints no bitmap UUID")? > 1)
     }
 
     async fn follow(&mut self, status: &Status) -> Result<()> {
         if status.is_peer_primary {
-            (self.attempts, self.discards) = (0, false);
+            self.attempts = 0;
         }
         if status.link == Link::StandAlone && self.is_retry_due() {
             self.attempts += 1;
-            self.drbdadm(if self.discards { &["connect", "--discard-my-data"] } else { &["connect"] }).await?;
+            if !self.would_discard_writes(status).await? {
+                self.drbdadm(&["connect"]).await?;
+            }
         }
-        let has_diverged = self.attempts > REFUSALS_MAX;
-        self.shared.observe(|seen| seen.needs_rebuild = has_diverged && self.is_known && !self.discards);
+        let [package, node] = ["PKG_NAME", "PKG_NODE"].map(|name| std::env::var(name).unwrap_or_default());
         ensure!(
-            !has_diverged,
-            "DRBD refuses to connect (see dmesg); if the cause is a split-brain or unrelated data, run `pkgctl replica \
-             rebuild`, which overwrites this copy"
+            self.attempts <= REFUSALS_MAX,
+            "DRBD cannot connect (see dmesg). After a split-brain, this copy has writes that were made outside pkgctl. To \
+             adopt it and overwrite the other, run `pkgctl halt {package}` and `pkgctl replica seed {package} --from {node} \
+             --accept-loss`; to overwrite it, run `pkgctl replica rebuild {package} --node {node}`"
         );
         Ok(())
     }
