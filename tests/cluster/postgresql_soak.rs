@@ -1,7 +1,9 @@
 //! Random faults against a production-like database. `PKGCTL_SOAK_FAULTS` and `PKGCTL_SOAK_SEED` adjust the run.
 //!
-//! Besides a continuous writer, it has an archive, long and prepared transactions, a logical subscriber and a restore midway.
+//! Besides a continuous writer, it has an archive, long and prepared transactions, a logical subscriber and a restore midway. An
+//! administrator interferes with manual starts and promotions, and with emptied and old directories.
 
+mod administrator;
 mod archive;
 mod faults;
 mod site;
@@ -10,7 +12,8 @@ mod transactions;
 
 use pkgctl::lab::{Database, Moment};
 
-use faults::{Fault, Random, TRANSIENT, inject};
+use administrator::{Administrator, WORK};
+use faults::{DESTRUCTIVE, Random, TRANSIENT, inject};
 use site::{Site, idle, poll, until};
 use subscriber::Subscriber;
 use transactions::Transactions;
@@ -22,20 +25,30 @@ struct Soak<'a> {
     random: Random,
     transactions: Transactions<'a>,
     subscriber: Subscriber<'a>,
+    administrator: Administrator<'a>,
 }
 
 impl Soak<'_> {
     /// Injects two faults. The second hits the recovery from the first.
     fn round(&mut self) {
-        let (random, kinds) = (&mut self.random, [&TRANSIENT[..], &[Fault::Wipe, Fault::FullDisk]].concat());
-        let faults = [(random.pick(&kinds), random.pick(&COPIES)), (random.pick(&TRANSIENT), random.pick(&COPIES))];
+        let (random, kinds) = (&mut self.random, [&TRANSIENT[..], &DESTRUCTIVE].concat());
+        let mut faults = vec![(random.pick(&TRANSIENT), random.pick(&COPIES))];
+        let work = random.pick(&[false, false, true]).then(|| (random.pick(&WORK), random.pick(&COPIES)));
+        if work.is_none() {
+            faults.insert(0, (random.pick(&kinds), random.pick(&COPIES)));
+        }
         let [prepared, long] = [(); 2].map(|()| random.pick(&[false, true]));
-        eprintln!("  {faults:?}, prepared transaction: {prepared}, long transaction: {long}");
+        eprintln!("  {work:?}, {faults:?}, prepared transaction: {prepared}, long transaction: {long}");
         if prepared {
             self.transactions.prepare();
         }
         if long {
             self.transactions.begin_long();
+        }
+        if let Some((work, node)) = work {
+            self.subscriber.allow_loss();
+            self.administrator.work(work, node, random.pick(&["fast", "immediate"]));
+            idle(random.pause());
         }
         for (fault, node) in faults {
             inject(self.site, fault, node, || idle(random.pause()));
@@ -54,6 +67,7 @@ impl Soak<'_> {
             site.query("SELECT pg_current_wal_lsn()")?;
             let copies = site.copies();
             self.subscriber.observe(&copies);
+            self.administrator.respond(&copies);
             let in_sync = |role| copies.iter().any(|copy| copy["role"] == role && copy["status"] == "in_sync");
             let is_whole = in_sync("primary") && in_sync("replica") && site.pair.writer.has_written(since, 3);
             is_whole.then_some(()).ok_or_else(|| format!("{copies:?}"))
@@ -62,6 +76,7 @@ impl Soak<'_> {
         self.transactions.commit_long();
         self.transactions.verify(Database::address(), &self.transactions.acknowledged());
         self.subscriber.catch_up();
+        self.administrator.verify();
         let used = COPIES.map(|node| site.on_disk(node, "rm -rf main.old-* && df -m --output=used . | tail -n 1"));
         let total = Moment::now().since(since);
         eprintln!("  in sync after {recovery:.1?}, checked after {total:.1?}; MB in use: {}", used.join(", "));
@@ -78,6 +93,8 @@ impl Soak<'_> {
         }
         eprintln!("{} acknowledged rows, all on the primary, the subscriber and the archive", acknowledged.len());
         let [rewinds, clones] = ["rewound the copy", "cloned "].map(|event| self.site.count_logged(event));
+        let Administrator { on_primary, kept, .. } = self.administrator;
+        eprintln!("manual commits: {on_primary} on the primary, {kept} in kept directories");
         eprintln!("{rewinds} rewinds, {clones} clones; {}; {}", self.transactions, self.subscriber);
     }
 }
@@ -94,7 +111,8 @@ fn soak_no_acknowledged_write_is_lost_in_random_faults() {
     let seed = number("PKGCTL_SOAK_SEED").unwrap_or(start.0);
     archive::take_base_backup(site);
     let (transactions, subscriber) = (Transactions::new(site), Subscriber::start(site));
-    let mut soak = Soak { site, random: Random(seed), transactions, subscriber };
+    let mut soak =
+        Soak { site, random: Random(seed), transactions, subscriber, administrator: Administrator::new(site) };
     for round in 0..rounds {
         eprintln!("seed {seed}, after {} faults and {:.0?}", round * 2, Moment::now().since(start));
         if round == rounds / 2 {

@@ -17,8 +17,14 @@ pub enum Fault {
     KillAgent,
     PowerOffAll,
     Wipe,
+    EmptyWal,
+    /// The data directory is saved, or replaced with the one that was saved before.
+    OldDirectory,
     FullDisk,
 }
+
+/// These need a second copy.
+pub const DESTRUCTIVE: [Fault; 4] = [Fault::Wipe, Fault::EmptyWal, Fault::OldDirectory, Fault::FullDisk];
 
 /// These can overlap in any way without destroying the last copy.
 pub const TRANSIENT: [Fault; 6] =
@@ -48,12 +54,16 @@ impl Random {
 pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
     let (pair, lab) = (&site.pair, site.lab());
     match fault {
-        Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe => {
+        Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe | Fault::EmptyWal | Fault::OldDirectory => {
             let nodes = if matches!(fault, Fault::PowerOffAll) { &["n1", "n2", "n3"][..] } else { &[node] };
             nodes.iter().for_each(|node| _ = lab.power_off(node).unwrap());
-            if matches!(fault, Fault::Wipe) {
-                site.on_disk(node, "rm -rf main");
-            }
+            let damage = match fault {
+                Fault::Wipe => "rm -rf main",
+                Fault::EmptyWal => "rm -rf main/pg_wal/*",
+                Fault::OldDirectory => "if test -e saved; then rm -r main && mv saved main; else cp -a main saved; fi",
+                _ => "true",
+            };
+            site.on_disk(node, damage);
             meanwhile();
             nodes.iter().for_each(|node| _ = lab.power_on(node).unwrap());
         }
