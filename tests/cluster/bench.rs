@@ -303,7 +303,7 @@ impl Bench {
             assert!(waited < PATIENCE * 2, "waited in vain: {what}");
             // Most conditions run the CLI. Without a backoff, every waiting test would occupy a core.
             #[expect(clippy::disallowed_methods, reason = "a polling interval")]
-            std::thread::sleep((waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(50)));
+            std::thread::sleep((waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(100)));
         }
     }
 
