@@ -74,7 +74,7 @@ fn a_manual_promotion_is_named_and_its_timeline_skipped(pair: &Pair) {
 
 #[lab]
 fn a_backup_restores_the_current_data_after_interrupted_archiving_and_a_seed() {
-    let Some(pair) = pair() else { return };
+    let Some(mut pair) = pair() else { return };
     let (lab, archive) = (&pair.bench.lab, archive(&pair.bench));
     pair.shell("n1", &format!("pg_basebackup --checkpoint=fast --no-sync -D {archive}/base"));
     a_move_lets_the_command_finish(&pair);
@@ -104,6 +104,8 @@ fn a_backup_restores_the_current_data_after_interrupted_archiving_and_a_seed() {
 
     lab.power_on("n1").unwrap();
     until_copy(&pair.bench, "n1", "replica", "in_sync");
+    // The seed has lost writes of the first client.
+    pair.writer = pair.database.start_writer(lab, &[Database::address()]).unwrap();
     a_manual_promotion_is_named_and_its_timeline_skipped(&pair);
 
     pair.halt();
