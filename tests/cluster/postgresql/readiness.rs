@@ -73,9 +73,14 @@ fn a_copy_that_has_lost_a_tablespace_is_never_promoted() {
     pair.sql("n1", "CREATE TABLE orders TABLESPACE space AS SELECT 1; CHECKPOINT").unwrap();
     pair.until_sql("n2", "TABLE orders", "1");
 
-    // The replica's disk is lost just before the primary.
+    // A tablespace counts once it has been seen with relations.
+    pair.shell("n2", r#"until grep -q ':"' main.pkgctl/tablespaces; do sleep 0.1; done"#);
+
+    // The replica's disk is lost together with the primary.
+    let controller = bench.freeze_role("n2", "replica-controller");
     pair.shell("n2", "rm -r space/*");
     lab.power_off("n1").unwrap();
+    lab.thaw(&controller).unwrap();
     bench.until("the package waits for n1", || {
         assert_ne!(copy(bench, "n2")["role"], "primary");
         pair.ctl("status testpkg1").1.contains("no current copy is available")
