@@ -350,7 +350,9 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Reached { host, keepers, asked } => self.reached(host, keepers, asked),
             AgentEvent::Sets(sets) => self.sets_known(&sets),
             AgentEvent::Responded(session) => self.session_tracker.responded(session),
-            AgentEvent::Program { node, program } => self.programs.record(node, program),
+            AgentEvent::Program { node, program } => {
+                self.programs.record(node, program, self.consensus.read(|state| state.level));
+            }
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
             AgentEvent::PeerProbed { answered } => self.peer_watch.ignores_probes = !answered,
             AgentEvent::AbsentPeerProbed { is_standalone } => self.absent_peer_probed(is_standalone),

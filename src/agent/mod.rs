@@ -214,7 +214,7 @@ impl<P: Platform> Agent<P> {
             Ok(AgentRequest::Raft) => AgentResponse::Raft(Box::new(self.consensus.status())),
             Ok(AgentRequest::HandOver { to }) => self.hand_over(to).await,
             Ok(AgentRequest::Program { known }) => {
-                self.programs.replace_all(known);
+                self.programs.replace_all(known, self.consensus.read(|state| state.level));
                 AgentResponse::Program(ProgramVersion::this())
             }
             Ok(AgentRequest::Examine(package)) => AgentResponse::Examined(self.examine_here(*package).await),

@@ -3,7 +3,7 @@
 //! report of a member that is down.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::ask::{AgentRequest, AgentResponse};
@@ -23,34 +23,51 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// The members' versions, shared between the event loop and the `Agent` handles.
 #[derive(Clone, Default)]
-pub(super) struct MemberVersions(Arc<Mutex<BTreeMap<NodeId, ProgramVersion>>>);
+pub(super) struct MemberVersions(Arc<Mutex<Versions>>);
+
+#[derive(Default)]
+struct Versions {
+    known: BTreeMap<NodeId, ProgramVersion>,
+    /// The cluster's level when they were learned.
+    level: Level,
+}
 
 impl MemberVersions {
     pub(super) fn known(&self) -> BTreeMap<NodeId, ProgramVersion> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).known.clone()
     }
 
-    /// Records the version that a member has reported.
-    pub(super) fn record(&self, node: NodeId, program: ProgramVersion) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, program);
+    /// A level rises only once every member supports it, which outdates earlier reports of a lower one. Otherwise this node would
+    /// refuse the last upgraded member, and could never learn better if that member leads.
+    fn at(&self, level: Level) -> MutexGuard<'_, Versions> {
+        let mut versions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if level > versions.level {
+            versions.known.retain(|_, program| program.level >= level);
+            versions.level = level;
+        }
+        versions
+    }
+
+    /// Records the version that a member of a cluster at `level` has reported.
+    pub(super) fn record(&self, node: NodeId, program: ProgramVersion, level: Level) {
+        self.at(level).known.insert(node, program);
     }
 
     /// Replaces all versions with the leader's, which is authoritative because it queries every member.
-    pub(super) fn replace_all(&self, known: BTreeMap<NodeId, ProgramVersion>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = known;
+    pub(super) fn replace_all(&self, known: BTreeMap<NodeId, ProgramVersion>, level: Level) {
+        self.at(level).known = known;
     }
 
     /// The member's version, if it cannot decode the entries of a cluster at that level.
     pub(super) fn too_old(&self, node: NodeId, level: Level) -> Option<ProgramVersion> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&node).filter(|program| program.level < level).cloned()
+        self.at(level).known.get(&node).filter(|program| program.level < level).cloned()
     }
 }
 
 impl<P: Platform> EventLoop<P> {
     /// Queries each member whose version is due for a refresh. Runs on the leader.
     pub(super) fn query_versions(&mut self, now: VoterTime) {
-        self.programs.record(self.me, ProgramVersion::this());
+        self.programs.record(self.me, ProgramVersion::this(), self.consensus.read(|state| state.level));
         let members: Vec<_> =
             self.consensus.read(|state| state.nodes.iter().map(|(id, node)| (*id, node.address)).collect());
         for (node, address) in members.into_iter().filter(|(node, _)| *node != self.me) {
@@ -86,11 +103,20 @@ mod tests {
     #[test]
     fn leader_versions_replace_local_ones_and_identify_outdated_members() {
         let programs = MemberVersions::default();
-        programs.record(NodeId(2), ProgramVersion::this());
-        programs.replace_all([(NodeId(3), ProgramVersion::before_levels())].into());
+        programs.record(NodeId(2), ProgramVersion::this(), Level::SECOND);
+        programs.replace_all([(NodeId(3), ProgramVersion::before_levels())].into(), Level::SECOND);
         assert_eq!(programs.known().len(), 1);
         assert_eq!(programs.too_old(NodeId(3), Level::SECOND), Some(ProgramVersion::before_levels()));
         assert_eq!(programs.too_old(NodeId(3), Level::FIRST), None);
         assert_eq!(programs.too_old(NodeId(2), Level::SECOND), None, "nothing is known of it");
+    }
+
+    #[test]
+    fn a_report_from_before_the_level_rose_is_outdated() {
+        let programs = MemberVersions::default();
+        programs.replace_all([(NodeId(3), ProgramVersion::before_levels())].into(), Level::FIRST);
+        assert_eq!(programs.too_old(NodeId(3), Level::SECOND), None);
+        programs.record(NodeId(3), ProgramVersion::before_levels(), Level::SECOND);
+        assert!(programs.too_old(NodeId(3), Level::SECOND).is_some(), "it was downgraded");
     }
 }
