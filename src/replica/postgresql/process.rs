@@ -101,7 +101,7 @@ impl Postgresql {
             is_seed: orders.is_seed(),
             must_reload: false,
             access,
-            id: self.site.directory.identity().map(|(id, _)| id),
+            id: self.site.directory.id(),
             raised_limits: raised,
             is_stopping: false,
         });
@@ -124,7 +124,7 @@ impl Postgresql {
 
     /// Whether the server accepts connections. It is an error if it has exited, or if its data is gone.
     pub(super) fn is_server_ready(&mut self) -> Result<bool> {
-        let (id, lock) = (self.site.directory.identity().map(|(id, _)| id), self.site.directory.lock_file());
+        let (id, lock) = (self.site.directory.id(), self.site.directory.lock_file());
         let server = self.server.as_mut().context("the server is not running")?;
         if let Some(status) = server.postmaster.try_wait()? {
             bail!(has_exited(status));

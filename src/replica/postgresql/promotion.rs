@@ -47,12 +47,12 @@ impl Postgresql {
 
     /// PostgreSQL forgets the received position when it stops.
     pub(super) fn note_confirmed(&self, timeline: u32, position: u64) -> Result<()> {
-        let id = self.site.directory.identity().map(|(id, _)| id);
+        let id = self.site.directory.id();
         self.site.directory.write_note(CONFIRMED, &(id, timeline, position.max(self.noted_position(timeline))))
     }
 
     fn noted_position(&self, timeline: u32) -> u64 {
-        let own = self.site.directory.identity().map(|(id, _)| id);
+        let own = self.site.directory.id();
         let note: Option<(Option<CopyId>, u32, u64)> = self.site.directory.note(CONFIRMED);
         note.filter(|(id, noted, _)| *id == own && *noted >= timeline).map_or(0, |(_, _, position)| position)
     }
