@@ -13,7 +13,7 @@ use crate::engine::replication::{Change, Details, Group, Observation, Role, Sync
 use crate::engine::supervisor::reason_to_stop;
 use crate::engine::{Command, Level, LogIndex, State};
 use crate::package::kind::Replicated;
-use crate::raft::Consensus;
+use crate::raft::{Consensus, ProposeError};
 use crate::resource::replica::{self, Request};
 use crate::resource::{Host, Target, Trouble};
 
@@ -22,7 +22,6 @@ const ASK_AGAIN: Duration = Duration::from_millis(10);
 /// How long a stopping copy tries to leave the wait set. Otherwise the primary drops it after a lease time.
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
 /// Attempts to record the end of the primary's WAL. Together they outlast an election.
-const RECORD_ATTEMPTS: usize = 10;
 const RECORD_WITHIN: Duration = Duration::from_secs(1);
 /// How long the kernel may take to kill a copy after its anchor.
 const KILLED_WITHIN: Duration = Duration::from_secs(5);
@@ -99,7 +98,12 @@ impl<P: Platform> KeeperHost<P> {
             P::Rt::sleep(ASK_AGAIN).await;
         }
         // A controller of 0.4.0 reports neither its timeline nor its final position.
-        if details.is_some_and(|details| details.timeline.is_some()) {
+        let has_timeline = |details: &Details| details.timeline.is_some();
+        let had_timeline = consensus.read(|state| {
+            let group = Group::of(state, state.packages.get(&target.package)?)?;
+            group.details(group.stored.claim?.node).map(has_timeline)
+        });
+        if details.as_ref().map(has_timeline).or(had_timeline) == Some(true) {
             self.record_final_position(consensus, target).await;
         }
         Ok(detail)
@@ -115,7 +119,7 @@ impl<P: Platform> KeeperHost<P> {
         let (package, token) = (&target.package, target.token);
         let end = self.describe_copy(consensus, target).await.and_then(|details| details.wal_end);
         let position = end.filter(|end| end.token == token).map(|end| end.position);
-        for _ in 0..RECORD_ATTEMPTS {
+        loop {
             let is_leaving = self.ops.is_keeper_leaving.load(Ordering::Relaxed);
             consensus.read(|state| {
                 let group = Group::of(state, state.packages.get(package)?)?;
@@ -124,12 +128,14 @@ impl<P: Platform> KeeperHost<P> {
             let change = Change::Demoted { token, position };
             let command = Command::ChangeReplication { package: package.clone(), revision: LogIndex(0), change };
             let entry = Entry { wall: self.platform.wall(), by: format!("agent@{}", target.node), command };
-            if consensus.submit(entry, RECORD_WITHIN).await.is_ok() {
-                return Some(());
+            match consensus.submit(entry, RECORD_WITHIN).await {
+                // The release needs a leader too, and must not overtake this record.
+                Err(ProposeError::NotLeader { .. } | ProposeError::NoLeader { .. } | ProposeError::Unknown { .. }) => {
+                    P::Rt::sleep(RECORD_WITHIN).await;
+                }
+                result => return result.ok().map(drop),
             }
-            P::Rt::sleep(RECORD_WITHIN).await;
         }
-        None
     }
 
     /// Leaves the wait set before a planned stop, so that no commit stalls (R5).

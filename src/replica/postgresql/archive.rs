@@ -192,6 +192,10 @@ impl Archive {
             Some(archived) if archived.len() < original.len() => {
                 bail!("the archive has a truncated copy of {name}; delete that file from the archive")
             }
+            // A truncated file that is compressed cannot be fetched, and the command may have skipped it as a duplicate.
+            None if stored.is_ok() && !self.fetch.is_empty() => {
+                bail!("archive_command succeeded for {name}, but restore_command cannot fetch it")
+            }
             Some(_) | None => stored.with_context(|| format!("archive_command failed for {name}")),
         }
     }

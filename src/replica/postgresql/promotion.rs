@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
-use super::Postgresql;
+use super::{Postgresql, relations};
 use super::directory::names;
 use super::primary::POLL;
 use super::process::Start;
@@ -59,6 +59,10 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&self, status: Option<&Status>) -> Result<u64> {
+        if let Some(mut link) = self.server.as_ref().and_then(|server| server.new_link().ok()) {
+            // Only evidence of a loss prevents a promotion.
+            let _ = relations::verify(&self.site, &mut link).await;
+        }
         if let Some(defect) = find_defect(&self.site).await? {
             bail!("the copy cannot be promoted: {defect}");
         }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::installation::Installation;
 use super::locations::{self, Defect};
 use super::sql::{Link, QUICK};
-use super::{Postgresql, in_background};
+use super::{Postgresql, in_background, relations};
 use crate::engine::BootTime;
 use crate::engine::replication::Shortfall;
 use crate::host::clock::boot_now;
@@ -105,7 +105,11 @@ pub(super) async fn find_running_defect(site: &Installation) -> Result<Option<De
     find_defect(site).await
 }
 
-async fn round(site: Installation, link: Option<Link>, mut databases: Databases) -> Result<Findings> {
+async fn round(site: Installation, mut link: Option<Link>, mut databases: Databases) -> Result<Findings> {
+    if let Some(link) = &mut link {
+        // As above, a full disk is reported instead.
+        let _ = relations::verify(&site, link).await;
+    }
     if find_running_defect(&site).await?.is_some() {
         sleep(DEFECT_LASTS).await;
         if let Some(defect) = find_running_defect(&site).await? {

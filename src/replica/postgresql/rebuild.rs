@@ -17,7 +17,7 @@ use super::sql::{QUICK, Slot};
 use super::timeline::Obstacle;
 use super::upstream::{Probe, RETRY};
 use super::wal::{Control, ControlState};
-use super::{Postgresql, own_files};
+use super::{Postgresql, own_files, relations};
 use crate::engine::LogIndex;
 use crate::engine::backoff::Backoff;
 use crate::engine::replication::{Content, Orders, Rebuild, Upstream};
@@ -110,9 +110,9 @@ impl Postgresql {
         let is_rewindable = verdict != Verdict::Unreplicated && self.standby.obstacle == Some(Obstacle::Diverged);
         if is_rewindable
             && !rebuild.replace
-            && let Some(directory) = self.missing_on_primary(upstream).await?
+            && let Some(path) = self.missing_on_primary(upstream).await?
         {
-            log(&format!("the primary has no files in {directory}, but this copy has"));
+            log(&format!("the primary has lost {path}, which this copy may still have"));
             verdict = Verdict::Unreplicated;
         }
         match self.standby.obstacle {
@@ -160,6 +160,11 @@ impl Postgresql {
 
     /// A rewind copies the primary's deletions, even if they are damage that was not noticed before its promotion.
     async fn missing_on_primary(&mut self, upstream: &Upstream) -> Result<Option<String>> {
+        let read = format!("SELECT encode(pg_read_binary_file('{}', 0, 200, true), 'escape')", relations::LOST);
+        let lost = self.link(upstream).execute(&read, QUICK).await?;
+        if !lost.is_empty() {
+            return Ok(Some(lost));
+        }
         for directory in locations::databases_in_tablespaces(&self.site.directory.data, self.site.version) {
             let files = format!("SELECT count(*) FROM pg_ls_dir(E{}, true, false)", literal(&directory));
             if self.link(upstream).execute(&files, QUICK).await? == "0" {

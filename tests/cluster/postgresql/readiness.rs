@@ -97,3 +97,87 @@ fn a_copy_that_has_lost_a_tablespace_is_never_promoted() {
     pair.is_whole_with("n2");
     assert_eq!((pair.clones("n1"), pair.sql("n1", "TABLE orders")), (1, Ok("1".to_owned())));
 }
+
+/// Waits until a node has listed the file of a table, and returns its path.
+fn listed_file(pair: &Pair, node: &str, table: &str) -> String {
+    let path = pair.sql(node, &format!("SELECT pg_relation_filepath('{table}')")).unwrap();
+    let (_, number) = path.rsplit_once('/').unwrap();
+    pair.shell(node, &format!("until grep -qE '[[,]{number}[],]' main.pkgctl/relations; do sleep 0.1; done"));
+    format!("main/{path}")
+}
+
+fn dropped_data_is_no_damage(pair: &Pair) {
+    pair.sql("n1", "CREATE DATABASE shop TABLESPACE space").unwrap();
+    pair.sql("n1", "CREATE TABLE dropped AS SELECT 1; CREATE TABLE truncated TABLESPACE space AS SELECT 1").unwrap();
+    pair.until_sql("n2", "TABLE truncated", "1");
+    for node in &NODES[..2] {
+        listed_file(pair, node, "truncated");
+    }
+    pair.sql("n1", "DROP DATABASE shop WITH (FORCE)").unwrap();
+    pair.sql("n1", "DROP TABLE dropped; TRUNCATE truncated; CHECKPOINT").unwrap();
+    pair.sql("n1", "CREATE TABLE orders TABLESPACE space AS SELECT 1; CHECKPOINT").unwrap();
+    pair.until_sql("n2", "TABLE orders", "1");
+    for node in &NODES[..2] {
+        listed_file(pair, node, "orders");
+        pair.shell(node, "test ! -e main/pgsql_tmp.lost");
+    }
+    pair.is_whole_with("n1");
+}
+
+fn a_replica_that_has_lost_files_is_not_promoted(pair: &Pair) {
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    let clones = pair.clones("n2");
+    let controller = bench.freeze_role("n2", "replica-controller");
+    pair.shell("n2", "rm space/PG_*/*/*");
+    lab.power_off("n1").unwrap();
+    lab.thaw(&controller).unwrap();
+    bench.until("the package waits for n1", || {
+        assert_ne!(copy(bench, "n2")["role"], "primary");
+        pair.ctl("status testpkg1").1.contains("no current copy is available")
+    });
+    pair.until_reported("n2", "problem", "was deleted, but the database still needs it");
+    lab.power_on("n1").unwrap();
+    pair.is_whole_with("n1");
+    assert_eq!((pair.clones("n2"), pair.sql("n2", "TABLE orders")), (clones + 1, Ok("1".to_owned())));
+}
+
+/// `cp -a` restores the files and their times, but keeps the directories, as merging a disk snapshot does.
+fn a_reverted_tablespace_is_cloned(pair: &Pair) {
+    pair.shell("n2", "until grep -q pg_tblspc main.pkgctl/tablespace-stamps; do sleep 0.1; done");
+    pair.shell("n2", "cp -a space snapshot");
+    pair.sql("n1", "UPDATE orders SET \"?column?\" = 2").unwrap();
+    pair.halt();
+    pair.shell("n2", "cp -a snapshot/. space");
+    let clones = pair.clones("n2");
+    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
+    pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
+    pair.is_whole_with("n1");
+    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("2"));
+}
+
+fn a_damaged_primary_does_not_rewind_the_good_copy(pair: &Pair) {
+    pair.sql("n1", "CREATE TABLE invoices AS SELECT 1; CHECKPOINT").unwrap();
+    pair.until_sql("n2", "TABLE invoices", "1");
+    let file = listed_file(pair, "n2", "invoices");
+    pair.diverge("n1");
+    pair.is_served_by("n2");
+    pair.shell("n2", &format!("rm {file}"));
+    pair.until_reported("n2", "problem", "no in-sync copy can take over");
+    pair.bench.lab.heal("n1").unwrap();
+    assert!(pair.until_event("kept").contains("main.old-"));
+    pair.shell("n1", &format!("test -s {}", file.replacen("main", "main.old-*", 1)));
+}
+
+#[lab]
+fn deleted_and_reverted_files_never_replace_the_good_copy() {
+    let Some(pair) = Pair::new("") else { return };
+    for node in &NODES[..2] {
+        pair.shell(node, "mkdir space");
+    }
+    pair.sql("n1", "CREATE TABLESPACE space LOCATION '/run/database/space'").unwrap();
+    dropped_data_is_no_damage(&pair);
+    assert_eq!((pair.clones("n1"), pair.clones("n2")), (0, 1));
+    a_replica_that_has_lost_files_is_not_promoted(&pair);
+    a_reverted_tablespace_is_cloned(&pair);
+    a_damaged_primary_does_not_rewind_the_good_copy(&pair);
+}

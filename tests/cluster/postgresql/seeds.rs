@@ -16,7 +16,8 @@ fn pair() -> Option<Pair> {
     let definition = |bench: &Bench, database: &Database| {
         let archive = archive(bench);
         let settings = format!(
-            "[resource.settings]\narchive_mode = 'on'\nrestore_command = 'cp {archive}/%f %p 2>/dev/null'\n\
+            "[resource.settings]\narchive_mode = 'on'\n\
+             restore_command = 'test ! -e /run/database/unreadable && cp {archive}/%f %p 2>/dev/null'\n\
              archive_command = 'test ! -e {archive}/%f && {{ head -c 4096 %p; while test -e /run/database/slow; \
              do sleep 0.2; done; tail -c +4097 %p; }} >{archive}/%f'\n"
         );
@@ -54,7 +55,12 @@ fn a_truncated_file_is_named_and_replaced(pair: &Pair) {
     let advice = format!("truncated copy of {segment}; delete that file from the archive");
     pair.until_reported("n1", "warnings", &advice);
     expect(pair.ctl("doctor"), 1, &advice);
+
+    // A segment that cannot be fetched does not count as archived.
+    pair.shell("n1", "touch unreadable");
     fs::remove_file(format!("{}/{segment}", archive(&pair.bench))).unwrap();
+    pair.until_reported("n1", "warnings", "restore_command cannot fetch it");
+    pair.shell("n1", &format!("test -s main.pkgctl/unarchived/{segment}; rm unreadable"));
     until_size(pair, &segment, SEGMENT_BYTES);
 }
 
