@@ -112,6 +112,9 @@ const KINDS: [(&str, Level); 15] = [
 
 /// The level that a resource requires.
 fn resource_level(resource: &Resource) -> Level {
+    if resource.kind.options().is_some() {
+        return Level::FIFTH;
+    }
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
         || resource.kind.is_persistent()
         || resource.kind.disables_tickles()

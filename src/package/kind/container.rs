@@ -92,7 +92,7 @@ impl ContainerResource {
 impl Kind {
     /// The settings of a container.
     pub(crate) fn container(&self) -> Option<&ContainerResource> {
-        match self {
+        match self.without_options() {
             Self::Container(container) => Some(container),
             Self::Unfenced(inner) => inner.0.container(),
             Self::Verified(it) => it.inner.container(),
@@ -102,7 +102,7 @@ impl Kind {
 
     /// Names the unit of a container. Other resources are unchanged.
     pub(in crate::package) fn name_unit(&mut self, package: &PackageName, resource: &ResourceName) {
-        match self {
+        match self.without_options_mut() {
             Self::Container(container) => {
                 let mut name = format!("{package}.{resource}");
                 if name.len() > NAME_MAX_BYTES {

@@ -114,7 +114,7 @@ impl Spec for FilesystemResource {
 impl Kind {
     /// The UUID of a filesystem that is named by it and does not set `unfenced`.
     pub(in crate::package) fn fenced_uuid(&self) -> Option<&str> {
-        match self {
+        match self.without_options() {
             Self::Filesystem(it) => it.device.strip_prefix(uuid::DIRECTORY).filter(|_| !it.unfenced),
             Self::ForceUnmount(it) => it.0.fenced_uuid(),
             _ => None,
@@ -123,7 +123,7 @@ impl Kind {
 
     /// Replaces a filesystem's device by the one that was found for its UUID.
     pub(crate) fn set_device(&mut self, device: String) {
-        match self {
+        match self.without_options_mut() {
             Self::Filesystem(filesystem) => filesystem.device = device,
             Self::ForceUnmount(it) => it.0.set_device(device),
             _ => {}

@@ -28,7 +28,7 @@ impl Kind {
     }
 
     pub(crate) fn forces_unmount(&self) -> bool {
-        matches!(self, Self::ForceUnmount(_))
+        matches!(self.without_options(), Self::ForceUnmount(_))
     }
 }
 

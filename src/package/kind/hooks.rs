@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
+use super::options::HARMLESS;
 use super::verbs::restart_values;
 use super::{Field, Guarantee, Hold, Kind, ProgramResource, ScriptResource, Spec, mask_arguments, program};
 use crate::package::file::keys::name;
@@ -125,7 +126,7 @@ impl Kind {
     }
 
     pub(crate) fn hooks(&self) -> Option<&[Hook]> {
-        match self {
+        match self.without_options() {
             Self::Hooked(hooked) => Some(&hooked.hooks),
             Self::Unfenced(unfenced) => unfenced.0.hooks(),
             Self::Verified(verified) => verified.inner.hooks(),
@@ -158,16 +159,29 @@ impl Spec for Hooked {
     }
 }
 
-pub(super) fn read(keys: &Keys<'_>, unfenced: bool, report: &mut Diagnostics) -> Vec<Hook> {
-    let Some(value) = keys.get(HOOKS.key) else { return Vec::new() };
+pub(super) fn read(keys: &Keys<'_>, unfenced: bool, harmless: bool, report: &mut Diagnostics) -> Vec<Hook> {
+    let declared = keys.get(HARMLESS.key).filter(|_| harmless);
+    let Some(value) = keys.get(HOOKS.key) else {
+        if let Some(declared) = declared {
+            report.add(declared.span(), "'harmless' applies only to hooks", "remove it");
+        }
+        return Vec::new();
+    };
     for key in ["script", "replication", "on"] {
         if let Some(other) = keys.get(key) {
             report.add(other.span(), format!("'{key}' cannot be combined with 'hooks'"), "remove one of them");
         }
     }
-    if !unfenced {
-        let what = "lease expiry does not undo the effects of hooks";
-        report.add(value.span(), what, "set unfenced = true to accept the risk");
+    match declared {
+        Some(declared) if unfenced => {
+            report.add(declared.span(), "'harmless' cannot be combined with 'unfenced'", "remove one of them");
+        }
+        None if !unfenced => {
+            let what = "lease expiry does not undo the effects of hooks";
+            let remedy = "set unfenced = true to accept the risk, or harmless = true if they only log or notify";
+            report.add(value.span(), what, remedy);
+        }
+        Some(_) | None => {}
     }
     match value.get_ref() {
         DeValue::Array(list) if !list.is_empty() => list.iter().filter_map(|hook| read_hook(hook, report)).collect(),

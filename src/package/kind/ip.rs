@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::options::SOURCE_FOR;
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -43,6 +44,7 @@ pub static SCHEMA: Schema = Schema {
             "none",
             "routes that use the address as their source",
         ),
+        SOURCE_FOR,
         Field::new(
             "tickle",
             "true or false",

@@ -92,6 +92,7 @@ impl Kind {
     /// Stores the package key `ping` in an address.
     pub(in crate::package) fn with_ping(self, ping: Vec<IpAddr>) -> Self {
         match self {
+            Self::WithOptions(it) => it.inner.with_ping(ping).with_options(it.options),
             Self::IpWithOptions(it) => Self::Ip(it.ip).with_ip_options(IpOptions { ping, ..it.options }),
             other => other.with_ip_options(IpOptions { ping, ..IpOptions::default() }),
         }
@@ -99,7 +100,7 @@ impl Kind {
 
     /// The options of an address, unless all have their defaults.
     pub(crate) fn ip_options(&self) -> Option<&IpOptions> {
-        if let Self::IpWithOptions(it) = self { Some(&it.options) } else { None }
+        if let Self::IpWithOptions(it) = self.without_options() { Some(&it.options) } else { None }
     }
 
     /// Whether it is an address with `announce = "route"`.
@@ -114,7 +115,7 @@ impl Kind {
 
     /// The program that holds the route of an address with `announce = "route"`.
     pub(crate) fn route_holder(&self) -> Option<Self> {
-        let Self::IpWithOptions(it) = self else { return None };
+        let Self::IpWithOptions(it) = self.without_options() else { return None };
         self.announces_route().then(|| {
             let program = ProgramResource::internal(["leased-route", &it.ip.address.to_string()]);
             Self::IpWithOptions(IpWithOptions { route_holder: Some(Box::new(program)), ..it.clone() })

@@ -5,6 +5,7 @@
 //! [`Claim`](crate::package::Claim), [`Thing`](crate::package::Thing) and [`Named`].
 //!
 //! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
+//! - `options`: the one type that takes every new resource option.
 //! - `verbs`: resources that start, stop and status commands control.
 //! - `references`: the addresses, devices and paths that are cross-checked between the resources of a file.
 //!
@@ -59,6 +60,7 @@ mod ip_options;
 pub mod lun;
 mod network_mount;
 pub mod ocf;
+mod options;
 mod postgresql;
 pub mod program;
 mod references;
@@ -90,6 +92,7 @@ pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
 pub use self::lun::LunResource;
 pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
+pub use self::options::WithOptions;
 pub use self::postgresql::PostgresqlResource;
 pub(crate) use self::postgresql::{Configuration, DELAY_KEY, DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY, TARGET_KEY};
 pub use self::program::ProgramResource;
@@ -125,6 +128,8 @@ macro_rules! kinds {
             ForceUnmount(ForceUnmount),
             /// A script resource with `hooks`.
             Hooked(Hooked),
+            /// Any of the above, with options of release 0.5.0 or later.
+            WithOptions(WithOptions),
         }
 
         /// The settings come first, so that storage kinds read their own `unfenced`.
@@ -146,6 +151,7 @@ macro_rules! kinds {
                     Kind::ForceUnmount(it) => Self::new(*it.0, Flag { force_unmount: true, ..flag }),
                     Kind::Hooked(it) => Self::new(Kind::Script(it.script), Flag { hooks: it.hooks, ..flag }),
                     Kind::IpWithOptions(it) => Self::new(Kind::Ip(it.ip), Flag { ip: it.options, ..flag }),
+                    Kind::WithOptions(it) => Self::new(*it.inner, Flag { options: it.options, ..flag }),
                 }
             }
         }
@@ -178,6 +184,7 @@ macro_rules! kinds {
                     Self::ForceUnmount(it) => it.0.schema(),
                     Self::Hooked(_) => &script::SCHEMA,
                     Self::IpWithOptions(_) => &ip::SCHEMA,
+                    Self::WithOptions(it) => it.inner.schema(),
                 }
             }
 
@@ -191,6 +198,7 @@ macro_rules! kinds {
                     Self::Verified(settings) => settings,
                     Self::ForceUnmount(settings) => settings,
                     Self::Hooked(settings) => settings,
+                    Self::WithOptions(settings) => settings,
                 }
             }
 
@@ -203,6 +211,7 @@ macro_rules! kinds {
                     Self::Verified(settings) => settings,
                     Self::ForceUnmount(settings) => settings,
                     Self::Hooked(settings) => settings,
+                    Self::WithOptions(settings) => settings,
                 }
             }
 
@@ -215,8 +224,10 @@ macro_rules! kinds {
                 let persistent = replicated::read_persistent(schema, replication, keys, report);
                 let verification = schema.has_processes.then(|| verification::read(keys, report)).unwrap_or_default();
                 let force_unmount = schema.has(FORCE_UNMOUNT.key) && keys.truth(FORCE_UNMOUNT.key, false, report);
-                let hooks = schema.has("hooks").then(|| hooks::read(keys, unfenced, report)).unwrap_or_default();
-                let flag = Flag { unfenced, hooks, force_unmount, replication, persistent, ip, verification };
+                let options = options::read(schema, keys, address, report);
+                let hooks = schema.has("hooks").then(|| hooks::read(keys, unfenced, options.harmless, report));
+                let hooks = hooks.unwrap_or_default();
+                let flag = Flag { unfenced, hooks, force_unmount, replication, persistent, ip, verification, options };
                 $(if schema.word == $module::SCHEMA.word {
                     return $module::read(keys, report).map(|settings| flag.apply(Self::$kind(settings)));
                 })*

@@ -99,8 +99,8 @@ pub struct Promotable {
 
 impl Kind {
     pub(crate) fn is_persistent(&self) -> bool {
-        matches!(self, Self::Promotable(Promotable { persistent: true, .. }))
-            || matches!(self, Self::Verified(it) if it.inner.is_persistent())
+        matches!(self.without_options(), Self::Promotable(Promotable { persistent: true, .. }))
+            || matches!(self.without_options(), Self::Verified(it) if it.inner.is_persistent())
     }
 
     /// Applies the keys `replication` and `persistent`.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::hooks::HOOKS;
+use super::options::HARMLESS;
 use super::replicated::{PERSISTENT, SCRIPT_REPLICATION};
 use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
@@ -31,6 +32,7 @@ pub static SCHEMA: Schema = Schema {
         SCRIPT_REPLICATION,
         PERSISTENT,
         HOOKS,
+        HARMLESS,
     ],
     has_processes: true,
     asks_itself: true,

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::options::Options;
 use super::verification::Verification;
 use super::{Field, Guarantee, Hold, Hook, IpOptions, Kind, ReplicationMode, Spec};
 use crate::package::{Claim, Thing};
@@ -76,6 +77,8 @@ pub(super) struct Flag {
     pub ip: IpOptions,
     #[serde(flatten)]
     pub verification: Verification,
+    #[serde(flatten)]
+    pub options: Options,
 }
 
 impl Flag {
@@ -86,6 +89,7 @@ impl Flag {
             .force_unmount_if(self.force_unmount)
             .unfenced_if(self.unfenced)
             .with_verification(self.verification)
+            .with_options(self.options)
     }
 }
 

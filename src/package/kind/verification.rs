@@ -55,7 +55,7 @@ impl Kind {
     }
 
     pub(crate) fn verification(&self) -> Option<&Verification> {
-        if let Self::Verified(verified) = self { Some(&verified.keys) } else { None }
+        if let Self::Verified(verified) = self.without_options() { Some(&verified.keys) } else { None }
     }
 }
 

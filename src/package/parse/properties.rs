@@ -161,6 +161,7 @@ fn package() -> impl Strategy<Value = Package> {
             Kind::HealthPort(_) => paths.insert("health port".to_owned()),
             Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) | Kind::CloudIp(_) | Kind::Container(_) => true,
             Kind::BindMount(_) | Kind::NetworkMount(_) | Kind::ForceUnmount(_) | Kind::Hooked(_) => false,
+            Kind::WithOptions(_) => false,
             Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Promotable(_) => paths.insert("replicated".to_owned()),
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
             Kind::Unfenced(_) | Kind::Verified(_) => {

@@ -122,7 +122,9 @@ impl Postgresql {
         configured?;
         self.maintain_slots(orders, &status.slots, status.flushed).await?;
         if let Some(defect) = self.readiness.defect() {
-            bail!("{defect}, and no in-sync copy can take over; mount its disk again, drop or rebuild the affected relation, or restore a backup");
+            bail!(
+                "{defect}, and no in-sync copy can take over; mount its disk again, drop or rebuild the affected relation, or restore a backup"
+            );
         }
         let is_settled = known.is_some_and(|barrier| slowest.is_none_or(|flushed| flushed >= barrier.position));
         Ok(if is_settled { STEADY } else { SOON })

@@ -11,7 +11,6 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
-use super::{Postgresql, relations};
 use super::directory::names;
 use super::primary::POLL;
 use super::process::Start;
@@ -21,6 +20,7 @@ use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
 use super::timeline::lsn;
 use super::wal::{Control, Tail, Wal};
+use super::{Postgresql, relations};
 use crate::engine::replication::{Binding, CopyId, Guidance, Orders, Positions, WalEnd};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
