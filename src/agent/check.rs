@@ -80,14 +80,24 @@ pub(super) async fn finding<P: Platform>(
     let inspector = keeper_host.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
     let has_stalled = AtomicBool::new(false);
     let seen = {
-        let asked = pin!(async {
+        let asked = async {
             match target.resource.is_replicated() && check.question == Question::Own {
                 true => Ok(keeper_host.check_replica(target).await?),
                 false => check::ask(keeper_host, target, check).await,
             }
+        };
+        // The end of the leash ends the other checks.
+        let is_on_host = matches!(check.question, Question::HostCommand(_))
+            || (matches!(check.question, Question::Command(_)) && target.resource.kind.hold().unit().is_some());
+        let asked = pin!(async {
+            if is_on_host {
+                return keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await;
+            }
+            Some(asked.await)
         });
         match select(asked, pin!(detect_stalls(&keeper_host.platform, &has_stalled))).await {
-            Either::Left((seen, _)) => seen,
+            Either::Left((Some(seen), _)) => seen,
+            Either::Left((None, _)) => return Finding::Unknown,
             Either::Right((never, _)) => match never {},
         }
     };

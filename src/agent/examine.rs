@@ -69,8 +69,18 @@ impl<P: Platform> Agent<P> {
         let is_follower =
             matches!(package.replicated(), Some((_, Replicated::Postgresql(it))) if it.followers.contains(&self.name));
         let probes = self.consensus.read(|state| state.probes(&package, self.me));
-        let outcomes = futures::future::join_all(probes.iter().map(|probe| self.platform.run_probe(probe, false)));
-        let (mut examination, outcomes) = futures::future::join(self.platform.examine(package), outcomes).await;
+        let outcomes = probes.iter().map(|probe| self.keeper_host.run_probe(&package.name, probe, false));
+        let outcomes = futures::future::join_all(outcomes);
+        let (mut examination, outcomes) = futures::future::join(self.platform.examine(package.clone()), outcomes).await;
+        let mount_points = self.consensus.read(|state| state.mount_points(&package));
+        for need in needs(&package) {
+            let is_about = |finding: &Finding| finding.resource == need.resource && finding.key == need.key;
+            if let Some(path) = need.path().filter(|_| examination.findings.iter().any(is_about))
+                && self.platform.leads_into(path, &mount_points).await
+            {
+                examination.findings.retain(|finding| !is_about(finding));
+            }
+        }
         examination.findings.retain(|finding| match finding.key.as_str() {
             "address" => !held.contains(&finding.resource),
             "device" | "mount" | "port" => !mounted.contains(&finding.resource),

@@ -10,13 +10,15 @@ use super::fencing::Fencer;
 use super::platform::Platform;
 use crate::engine::apply::clip;
 use crate::engine::fence::LeveledDevice;
-use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::output::quoted;
-use crate::engine::{NodeId, VoterTime};
+use crate::engine::{Level, NodeId, VoterTime};
 use crate::package::PackageName;
 
 /// Management controllers permit few sessions, and lock an account after repeated failed logins.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);
+/// For a device that answers, but with the wrong power status.
+const DISTRUSTED_REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// The latest result for each owner.
 #[derive(Clone, Default)]
@@ -24,8 +26,9 @@ pub(super) struct FenceProbes(Arc<Mutex<BTreeMap<NodeId, FenceProbe>>>);
 
 struct FenceProbe {
     devices: Vec<LeveledDevice>,
-    expires: VoterTime,
-    failure: Option<String>,
+    at: VoterTime,
+    result: FenceSaid,
+    was_distrusted: bool,
 }
 
 impl FenceProbes {
@@ -38,19 +41,29 @@ impl FenceProbes {
             let is_due = is_needed && state.to_be_fenced().is_empty();
             is_due.then(|| (owner.node, state.name_of(owner.node), state.fence_topology(owner.node)))
         })?;
+        let distrust = || fencer.consensus.read(|state| state.distrust(node, &devices));
         let mut probes = self.0.lock().await;
         let now = fencer.platform.now();
-        if let Some(known) = probes.get(&node).filter(|known| known.devices == devices && now < known.expires) {
-            return known.failure.clone();
-        }
-        let why = match fencer.answer(FenceAsk::Run { node, verb: FenceVerb::Status }).await {
-            FenceSaid::Ran { code: 0 | CODE_OFF, .. } => None,
-            FenceSaid::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(&output))),
-            FenceSaid::Absent => Some("the fence agent is not installed".to_owned()),
-            FenceSaid::Failed { why } => Some(why),
+        let is_current = |known: &FenceProbe| {
+            let is_disputed = known.was_distrusted || matches!(known.result, FenceSaid::Ran { code: CODE_OFF, .. });
+            let lifetime = if is_disputed { DISTRUSTED_REPEAT_AFTER } else { REPEAT_AFTER };
+            known.devices == devices && known.was_distrusted == distrust().is_some() && now < known.at + lifetime
         };
-        let failure = why.map(|why| clip(&format!("cannot use the fence device of {name}: {why}")));
-        probes.insert(node, FenceProbe { devices, expires: now + REPEAT_AFTER, failure: failure.clone() });
-        failure
+        if !probes.get(&node).is_some_and(is_current) {
+            let result = fencer.answer(FenceAsk::Run { node, verb: FenceVerb::Status }).await;
+            let was_distrusted = distrust().is_some();
+            probes.insert(node, FenceProbe { devices: devices.clone(), at: now, result, was_distrusted });
+        }
+        let is_recorded = fencer.consensus.read(|state| state.level >= Level::FIFTH);
+        let why = distrust().or(match &probes.get(&node)?.result {
+            FenceSaid::Ran { code: CODE_ON, .. } => None,
+            // The owner may just have lost power.
+            FenceSaid::Ran { code: CODE_OFF, .. } if is_recorded => None,
+            FenceSaid::Ran { code: CODE_OFF, .. } => Some("it reports the owner as powered off".to_owned()),
+            FenceSaid::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(output))),
+            FenceSaid::Absent => Some("the fence agent is not installed".to_owned()),
+            FenceSaid::Failed { why } => Some(why.clone()),
+        });
+        why.map(|why| clip(&format!("cannot use the fence device of {name}: {why}")))
     }
 }

@@ -184,7 +184,10 @@ impl<P: Platform> Fencer<P> {
             if !is_wanted() {
                 return FenceSaid::Failed { why: "the fencing attempt is no longer active".to_owned() };
             }
-            let (index, said) = self.fence_with_level(level, &name, action).await;
+            let (index, said) = match self.consensus.read(|state| state.distrust(node, level)) {
+                Some(why) => (0, FenceSaid::Failed { why }),
+                None => self.fence_with_level(level, &name, action).await,
+            };
             let called = if level.len() > 1 { FenceAction::Off } else { action };
             match said.expect(called.word(), CODE_FENCED) {
                 Err(why) if devices.len() > 1 => {
@@ -251,23 +254,36 @@ impl<P: Platform> Fencer<P> {
                 let Some((name, devices)) = self.devices(node) else {
                     return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
                 };
-                let limit = match verb {
-                    FenceVerb::On => ON_MAX,
-                    FenceVerb::Status | FenceVerb::Monitor => QUERY_TIMEOUT,
-                };
-                let runs = devices.iter().map(|one| {
-                    let refusal = unusable(&devices, one.level).filter(|_| verb != FenceVerb::On);
-                    let run = self.run(&one.device, &name, verb.word(), one.device.timeout.min(limit));
-                    async move {
-                        match refusal {
-                            Some(why) => FenceSaid::Failed { why },
-                            None => run.await,
-                        }
-                    }
-                });
-                combine(&devices, verb, join_all(runs).await)
+                if verb == FenceVerb::Status {
+                    return self.power_status(node, &name, &devices).await;
+                }
+                let result = combine(&devices, verb, self.query(&devices, &name, verb).await);
+                // An outlet that was off now gives the right answer.
+                if verb == FenceVerb::On && self.consensus.read(|state| !state.distrusted(node).is_empty()) {
+                    self.power_status(node, &name, &devices).await;
+                }
+                result
             }
         }
+    }
+
+    /// The result of each device.
+    pub(super) async fn query(&self, devices: &[LeveledDevice], name: &NodeName, verb: FenceVerb) -> Vec<FenceSaid> {
+        let limit = match verb {
+            FenceVerb::On => ON_MAX,
+            FenceVerb::Status | FenceVerb::Monitor => QUERY_TIMEOUT,
+        };
+        let runs = devices.iter().map(|one| {
+            let refusal = unusable(devices, one.level).filter(|_| verb != FenceVerb::On);
+            let run = self.run(&one.device, name, verb.word(), one.device.timeout.min(limit));
+            async move {
+                match refusal {
+                    Some(why) => FenceSaid::Failed { why },
+                    None => run.await,
+                }
+            }
+        });
+        join_all(runs).await
     }
 
     /// Runs [`Self::answer`] on the given member.

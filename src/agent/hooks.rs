@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 
 use super::event_loop::{AgentEvent, EventLoop};
+use super::hook_runs::Runs;
 use super::ops::KeeperHost;
 use super::parts::Part;
 use super::platform::Platform;
@@ -21,15 +22,14 @@ use crate::engine::placement::no_link;
 use crate::engine::rollout::Stage;
 use crate::engine::state::PackageEntry;
 use crate::engine::supervisor::why_stopped;
-use crate::engine::{SessionId, State, Token};
-use crate::package::kind::{Hook, NodeRole, Verb};
+use crate::engine::{Level, SessionId, State, Token};
+use crate::package::kind::{NodeRole, Verb};
 use crate::package::{Millis, NodeName, On, PackageName, Resource, ResourceName};
+use crate::raft::Consensus;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::Instance;
-use crate::resource::{self, Host, ProgramSpec, Ran, Target, Trouble, program};
+use crate::resource::{self, Host, Target, Trouble};
 
-/// The hooks of one role are awaited for `start_timeout` divided by this, because a start may first wait for another role's.
-const WAIT_DIVISOR: u32 = 3;
 /// With `require_healthy`, a start waits up to 3 s for every-node resources that have only just started.
 const HEALTH_POLLS: u32 = 30;
 const HEALTH_POLL_EVERY: Duration = Duration::from_millis(100);
@@ -39,20 +39,32 @@ const HEALTH_POLL_EVERY: Duration = Duration::from_millis(100);
 pub(super) struct Roles(Arc<Mutex<BTreeMap<(PackageName, ResourceName), Record>>>);
 
 #[derive(Default)]
-struct Record {
+pub(super) struct Record {
     /// The role whose hooks ran last under this agent.
-    announced: Option<NodeRole>,
+    pub announced: Option<NodeRole>,
+    pub runs: Runs,
     /// The node's role if it is not the owner.
     idle: Option<NodeRole>,
-    session: Option<SessionId>,
+    pub session: Option<SessionId>,
     /// The current definition: an update of `hooks` does not restart the instance.
     resource: Option<Resource>,
 }
 
 impl Roles {
-    fn with<T>(&self, package: &PackageName, resource: &ResourceName, access: impl FnOnce(&mut Record) -> T) -> T {
+    pub(super) fn with<T>(
+        &self,
+        package: &PackageName,
+        resource: &ResourceName,
+        access: impl FnOnce(&mut Record) -> T,
+    ) -> T {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         access(all.entry((package.clone(), resource.clone())).or_default())
+    }
+
+    /// The resources whose record matches.
+    pub(super) fn select(&self, matches: impl Fn(&Record) -> bool) -> Vec<(PackageName, ResourceName)> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().filter(|(_, record)| matches(record)).map(|(key, _)| key.clone()).collect()
     }
 
     fn is_empty(&self) -> bool {
@@ -74,6 +86,7 @@ impl<P: Platform> EventLoop<P> {
         }
         let session = self.session();
         let due = self.consensus.read(|state| self.update_roles(state, session));
+        self.follow_hook_runs();
         self.without_hooks_at = applied.filter(|_| self.keeper_host.ops.roles.is_empty());
         for (target, role) in due {
             let key = format!("hooks {}", target.package);
@@ -146,7 +159,12 @@ impl<P: Platform> EventLoop<P> {
 
 impl<P: Platform> KeeperHost<P> {
     /// Starts a resource with hooks.
-    pub(super) async fn announce_owner(&self, inspector: &dyn Inspector, target: &Target) -> Result<String, Trouble> {
+    pub(super) async fn announce_owner(
+        &self,
+        consensus: &Consensus<P::Rt, P::Peers>,
+        inspector: &dyn Inspector,
+        target: &Target,
+    ) -> Result<String, Trouble> {
         let instances = inspector.instances();
         let _exclusive = instances.cleanup_lock(&target.package).lock_owned().await;
         let announced = self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced);
@@ -165,7 +183,12 @@ impl<P: Platform> KeeperHost<P> {
             self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced = None);
         }
         resource::start(self, target).await?;
-        Ok(failure.map_or_else(|| "ran the owner's hooks".to_owned(), |why| format!("{}{why}", Marker::HookFailed)))
+        // A command that waits for the start must see a failure.
+        self.report_hooks(consensus, &target.package, &target.node).await;
+        Ok(match failure.filter(|_| consensus.read(|state| state.level < Level::FIFTH)) {
+            Some(why) => format!("{}{why}", Marker::HookFailed),
+            None => "ran the owner's hooks".to_owned(),
+        })
     }
 
     async fn require_health(&self, target: &Target, from: Option<NodeRole>) -> Result<(), Trouble> {
@@ -193,8 +216,12 @@ impl<P: Platform> KeeperHost<P> {
             self.run_hooks(target, Some(NodeRole::Owner), idle.unwrap_or(NodeRole::Standby)).await;
             return;
         }
-        self.run_hooks(target, Some(NodeRole::Owner), NodeRole::Lost).await;
-        self.run_hooks(target, Some(NodeRole::Lost), NodeRole::Standby).await;
+        let failure = self.run_hooks(target, Some(NodeRole::Owner), NodeRole::Lost).await;
+        // The role lasts only a moment, so its failure would otherwise never be reported.
+        if self.run_hooks(target, Some(NodeRole::Lost), NodeRole::Standby).await.is_none() && failure.is_some() {
+            let result = Some((NodeRole::Lost, failure));
+            self.ops.roles.with(&target.package, &target.resource.name, |record| record.runs.unreported = result);
+        }
     }
 
     /// Returns false if an ownership has begun, or has not been cleaned up yet.
@@ -209,35 +236,5 @@ impl<P: Platform> KeeperHost<P> {
             self.run_hooks(target, announced, role).await;
         }
         is_idle
-    }
-
-    /// Returns the first failure.
-    async fn run_hooks(&self, target: &Target, from: Option<NodeRole>, to: NodeRole) -> Option<String> {
-        let Target { package, resource, node, .. } = target;
-        self.ops.roles.with(package, &resource.name, |record| record.announced = Some(to));
-        let mut failure = None;
-        let began = self.platform.now();
-        let limit = resource.start_timeout.duration() / WAIT_DIVISOR;
-        for hook in resource.kind.hooks().into_iter().flatten().filter(|hook| hook.is_due(node, from, to)) {
-            let left = limit.saturating_sub(self.platform.now().since(began));
-            let ran = self.run_hook(target, hook, left.into()).await;
-            let outcome = ran.as_ref().map_or_else(ToString::to_string, |ran| ran.how.clone());
-            let program = hook.command.first().map_or("", String::as_str);
-            self.platform.log_line(package, &format!("{}: {} hook {program}: {outcome}", resource.name, to.word()));
-            if !ran.is_ok_and(|ran| ran.code == Some(0)) {
-                failure.get_or_insert(format!("{program}: {outcome}"));
-            }
-        }
-        failure
-    }
-
-    async fn run_hook(&self, target: &Target, hook: &Hook, within: Millis) -> Result<Ran, Trouble> {
-        let mut credentials = None;
-        if let Some(user) = &hook.user {
-            self.resolve_user(user, within.max(Millis::from_secs(1))).await?;
-            credentials = Some(self.credentials(user)?);
-        }
-        let command = ProgramSpec { credentials, ..program::as_root(self, target, hook.command.clone()) };
-        self.run_uncontained(command, within).await
     }
 }

@@ -49,8 +49,12 @@ impl<P: Platform> KeeperHost<P> {
         let new = Instance::new(place.clone(), target.node.clone(), target.resource.clone(), must_be_contained);
         let new = Instance { began_us: Some(inspector.now_us()), ..new };
         instances.with(|all| all.entry(place.clone()).or_insert(new).operation = Some(Verb::Start));
+        if target.resource.is_unfenced() {
+            // The node owes the stop even if it loses power during the start.
+            inspector.save();
+        }
         let result = match target.resource.kind.hooks() {
-            Some(_) => self.announce_owner(inspector, target).await,
+            Some(_) => self.announce_owner(consensus, inspector, target).await,
             None => self.start_recovering(inspector, target, asked).await,
         };
         let problem = instances.update(&place, |instance| {
@@ -109,6 +113,7 @@ impl<P: Platform> KeeperHost<P> {
         let (instances, place) = (inspector.instances(), target.place());
         let _exclusive = instances.cleanup_lock(&place.package).lock_owned().await;
         if target.resource.kind.hooks().is_some() {
+            self.end_hooks(&place.package, &place.resource).await;
             // The instance remains until the release, so that the next role's hooks run after the addresses are gone.
             instances.update(&place, |instance| instance.operation = None);
             return resource::stop(self, target).await;
@@ -142,6 +147,9 @@ impl<P: Platform> KeeperHost<P> {
         match result {
             Ok(_) => drop(instances.with(|all| all.remove(&place))),
             Err(_) => drop(instances.update(&place, |instance| instance.operation = None)),
+        }
+        if target.resource.is_unfenced() {
+            inspector.save();
         }
         result
     }
@@ -228,7 +236,8 @@ impl<P: Platform> KeeperHost<P> {
             return Ok(None);
         }
         let mut failure = None;
-        if let (Hold::Verbs(commands), true, Some(_)) = (instance.resource.kind.hold(), owes_stop, instance.leash) {
+        let has_begun = instance.leash.is_some() || instance.evidence.has_rebooted;
+        if let (Hold::Verbs(commands), true) = (instance.resource.kind.hold(), owes_stop && has_begun) {
             match verbs::stop_without_lease(self, &instance, commands).await {
                 Err(Trouble::Failed(why)) => failure = Some(why),
                 other => other?,

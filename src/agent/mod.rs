@@ -15,13 +15,14 @@
 //! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
 //! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
 //! - `replica`: starts and stops replicated resources. `replication`: keeps their in-sync sets current.
-//! - `hooks`: commands for changes of this node's role in a package.
+//! - `hooks`: commands for changes of this node's role in a package. `hook_runs`: their execution and results.
+//! - `interrupt`: ends probes and host checks before a stop.
 //! - `readiness`: periodic checks that this node could start its packages.
 //! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
 //! - `secrets`: values from files in the environment of commands. `log`: package logs with secrets masked.
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
 //! - `diagnostics`: each node's report for `pkgctl doctor`.
-//! - `fencing`: runs fence agents on this node or on other members.
+//! - `fencing`: runs fence agents on this node or on other members. `power_status`: tests their answers.
 //! - `two_node`: watches the peer in two-node mode. `takeover`: continues without it.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
@@ -40,8 +41,10 @@ mod examine;
 mod fence_probes;
 mod fencing;
 mod handovers;
+mod hook_runs;
 mod hooks;
 mod in_flight;
+mod interrupt;
 mod isolation;
 mod keep_running;
 mod keeper_configuration;
@@ -54,6 +57,7 @@ mod ops;
 mod owed_stops;
 mod parts;
 mod ping;
+mod power_status;
 mod probes;
 mod processes;
 mod readiness;

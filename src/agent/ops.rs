@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::channel::oneshot;
 
 use super::hooks::Roles;
+use super::interrupt::Interruptions;
 use super::platform::Platform;
 use super::secrets::Secrets;
 use crate::engine::VoterTime;
@@ -22,6 +23,9 @@ use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Troub
 pub(super) struct Ops {
     inner: Arc<Mutex<OpsState>>,
     pub(super) roles: Roles,
+    /// Held while a result of hooks is committed.
+    pub(super) hook_reports: Arc<futures::lock::Mutex<()>>,
+    pub(super) interruptions: Interruptions,
     /// The keeper is shutting down. The log does not tell that from `node leave`, which can be undone.
     pub(super) is_keeper_leaving: Arc<AtomicBool>,
 }

@@ -14,6 +14,7 @@ use crate::engine::fence::call::FenceSaid;
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
+use crate::package::ResourceName;
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
 use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question};
@@ -183,6 +184,16 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _within: Duration,
     ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
         async { Err(Trouble::Failed("commands on the host are not supported".to_owned())) }
+    }
+
+    /// Ends the hooks of a resource that are still running. Returns whether there were any.
+    fn end_hooks(&self, _package: &PackageName, _resource: &ResourceName) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// Whether symbolic links lead a path below one of these mount points, even if its target does not exist.
+    fn leads_into(&self, _path: &str, _mount_points: &[String]) -> impl Future<Output = bool> + Send {
+        async { false }
     }
 
     /// The program and the socket of a package's replica controller.

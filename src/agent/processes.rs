@@ -61,6 +61,9 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn reload_and_verify(&self, target: &Target, pid: i32, signal: Option<i32>) -> Result<String, String> {
+        if target.resource.kind.hooks().is_some() {
+            return Ok("hooks have nothing to reload".to_owned());
+        }
         let done = match target.resource.kind.hold() {
             Hold::Program(_) => self.signal_program(pid, signal)?,
             Hold::Replica(service) if signal.is_none() => {

@@ -1,20 +1,22 @@
 //! Periodically checks whether this node could start each of its packages, and reports changes to the cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
 use super::containment::packages_of;
 use super::event_loop::{AgentEvent, EventLoop, PROPOSAL_WITHIN};
+use super::ops::KeeperHost;
 use super::platform::Platform;
 use super::spawn;
 use crate::engine::apply::clip;
 use crate::engine::command::Entry;
-use crate::engine::placement::readiness::{Probed, RESULTS_MAX};
+use crate::engine::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
 use crate::engine::state::{Desired, Eligibility, PackageEntry, Phase};
 use crate::engine::{Command, Level, LogIndex, NodeId, State, VoterTime};
-use crate::package::probe::{Probe, ProbeOutcome, examinations};
-use crate::package::{Need, PackageName, Thing, needs};
+use crate::package::probe::{Listener, Probe, ProbeOutcome, examinations};
+use crate::package::{Need, PackageName, ResourceName, Thing, needs};
 
 const KEY: &str = "readiness";
 /// The interval grows with the number of packages, which keeps the CPU usage constant.
@@ -28,6 +30,7 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(1);
 struct Subject {
     package: PackageName,
     needs: Vec<Need>,
+    mount_points: Vec<String>,
     probes: Vec<Probe>,
     /// The revision of the definition; none if this node will not have to start the package.
     revision: Option<LogIndex>,
@@ -58,16 +61,21 @@ impl<P: Platform> EventLoop<P> {
         self.readiness_due = Some(now + interval.clamp(INTERVAL_MIN, INTERVAL_MAX));
         let (platform, consensus, back) = (self.platform.clone(), self.consensus.clone(), self.to_self.clone());
         let (fencer, fence_probes) = (self.fencer.clone(), self.fence_probes.clone());
+        let keeper_host = self.keeper_host.clone();
         spawn::<P>(async move {
-            let mut round = check(&platform, consensus.read(|state| subjects(state, node))).await;
+            let mut round = check(&keeper_host, consensus.read(|state| subjects(state, node))).await;
             if !round.changes.is_empty() {
                 let seen = round.changes;
                 P::Rt::sleep(CONFIRM_AFTER).await;
-                round = check(&platform, consensus.read(|state| subjects(state, node))).await;
+                round = check(&keeper_host, consensus.read(|state| subjects(state, node))).await;
                 round.changes.retain(|change| seen.contains(change));
             }
+            let reports_listeners = consensus.read(|state| state.level >= Level::FIFTH);
+            let mut listeners = if reports_listeners { listeners(&platform) } else { BTreeMap::new() };
             for (package, result) in &mut round.results {
                 if let Some(result) = result {
+                    result.listeners = listeners.remove(package).unwrap_or_default();
+                    result.listeners.truncate(LISTENERS_MAX);
                     result.fence_failure = fence_probes.failure(&fencer, package).await;
                 }
             }
@@ -96,16 +104,36 @@ impl Round {
     }
 }
 
+/// The fixed ports of the resources that this node runs as an owner.
+fn listeners<P: Platform>(platform: &P) -> BTreeMap<PackageName, Vec<(ResourceName, Listener)>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let Some(inspector) = platform.inspector() else { return found };
+    inspector.instances().with(|all| {
+        for (place, instance) in all.iter() {
+            for listener in instance.listeners() {
+                found.entry(place.package.clone()).or_default().push((place.resource.clone(), listener));
+            }
+        }
+    });
+    found
+}
+
 /// Requirements that packages share are checked once.
-async fn check<P: Platform>(platform: &P, subjects: Vec<Subject>) -> Round {
+async fn check<P: Platform>(keeper_host: &KeeperHost<P>, subjects: Vec<Subject>) -> Round {
+    let platform = &keeper_host.platform;
     let (mut met, mut round) = (Vec::<Thing>::new(), Round::default());
-    for Subject { package, needs, probes, revision, reported } in subjects {
+    for Subject { package, needs, mount_points, probes, revision, reported } in subjects {
         let mut problem = None;
         for need in needs {
             if met.contains(&need.thing) {
                 continue;
             }
             if let Some(finding) = platform.start_blocker(need.clone()).await {
+                if let Some(path) = need.path()
+                    && platform.leads_into(path, &mount_points).await
+                {
+                    continue;
+                }
                 problem = Some(clip(&finding.with_remedy()));
                 break;
             }
@@ -116,13 +144,16 @@ async fn check<P: Platform>(platform: &P, subjects: Vec<Subject>) -> Round {
             if problem.is_some() {
                 break;
             }
-            match platform.run_probe(&probe, true).await {
+            match keeper_host.run_probe(&package, &probe, true).await {
                 ProbeOutcome::Unknown(why) => unknown = unknown.or(Some(clip(&why))),
-                outcome => problem = probe.finding(outcome).map(|finding| clip(&finding.with_remedy())),
+                outcome => match probe.finding(outcome) {
+                    Some(finding) if finding.prevents_start => problem = Some(clip(&finding.with_remedy())),
+                    finding => unknown = unknown.or(finding.map(|finding| clip(&finding.with_remedy()))),
+                },
             }
         }
-        let result =
-            revision.filter(|_| problem.is_none()).map(|revision| Probed { revision, unknown, fence_failure: None });
+        let probed = |revision| Probed { revision, unknown, fence_failure: None, listeners: Vec::new() };
+        let result = revision.filter(|_| problem.is_none()).map(probed);
         round.results.push((package.clone(), result));
         if problem != reported {
             round.changes.push((package, problem));
@@ -158,6 +189,7 @@ fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
         Some(Subject {
             package: package.clone(),
             needs,
+            mount_points: state.mount_points(&entry.definition),
             probes,
             revision,
             reported: state.unready(package, node).map(str::to_owned),

@@ -259,6 +259,7 @@ impl<P: Platform> EventLoop<P> {
                 let package = package.clone();
                 Target { package, resource, token, session, node: node.clone(), vacated }
             };
+            let _stopping = keeper_host.interrupt_for(&part, &action).await;
             let result = match action {
                 Action::Start { .. } if too_old.is_some() => Err(Trouble::Failed(too_old.unwrap_or_default())),
                 Action::Start { resource, token, session } => {
@@ -286,7 +287,11 @@ impl<P: Platform> EventLoop<P> {
                 Action::Stop { resource, token, session } => keeper_host.stop(&target(resource, token, session)).await,
                 Action::Release { token, .. } => match keeper_host.record_release(package.clone(), token).await {
                     Err(trouble) => Err(trouble),
-                    Ok(()) => commit_release(&consensus, entry).await,
+                    Ok(()) => {
+                        // A command that waits for the release must see a failure of the former owner's hooks.
+                        keeper_host.report_hooks(&consensus, &package, &node).await;
+                        commit_release(&consensus, entry).await
+                    }
                 },
             };
             let settled = match result {

@@ -406,7 +406,7 @@ fn warn_of_outlets(out: &Out, node: &NodeName, tests: &[FenceTest], devices: &[L
         _ => None,
     });
     if let Some(outlets) = partly_off {
-        out.warn(&format!("{outlets}, although {node} has power; check the plugs with `pkgctl fence show {node}`"));
+        out.warn(&format!("{outlets}, although {node} has power, so its level does not count as fencing; check the plugs with `pkgctl fence show {node}`"));
     }
 }
 

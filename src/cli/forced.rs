@@ -1,4 +1,6 @@
-//! Reports the resources that a command could not stop gracefully.
+//! Reports the resources that a command could not stop gracefully, and the hooks that failed during it.
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
@@ -33,7 +35,7 @@ struct Answer<T> {
 }
 
 impl ForcedStops {
-    /// Waits for a verdict, and warns of each forced stop after the entry `seen`.
+    /// Waits for a verdict, and warns of each forced stop after the entry `seen`. A hook that has failed since is an error.
     pub(super) async fn follow(
         &mut self,
         client: &Client,
@@ -42,7 +44,16 @@ impl ForcedStops {
         mut seen: LogIndex,
         judge: impl Fn(&PackageView) -> GoalStatus,
     ) -> Result<PackageView, Failed> {
+        let began = seen;
+        let mut failed_hooks = BTreeMap::new();
         let on_event = |event: &Event| {
+            match event.kind() {
+                "hook_failed" if event.index > began => {
+                    drop(failed_hooks.insert(event.node.clone(), event.why.clone()))
+                }
+                "hook_recovered" => drop(failed_hooks.remove(&event.node)),
+                _ => {}
+            }
             if event.index > seen
                 && let Some((resource, why)) = forced_stop(&event.why.to_string())
             {
@@ -53,7 +64,11 @@ impl ForcedStops {
                 self.0.push(ForcedStop { package, node, resource: resource.to_owned(), why: why.to_owned() });
             }
         };
-        follow_events(client, out, package, judge, on_event).await
+        let view = follow_events(client, out, package, judge, on_event).await?;
+        match failed_hooks.values().next() {
+            Some(why) => Err(Failed::outcome(format!("{why}; check the service there, and `pkgctl logs {package}`"))),
+            None => Ok(view),
+        }
     }
 
     /// The command's JSON answer, with the key `forced` if there were any.

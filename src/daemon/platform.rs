@@ -36,6 +36,7 @@ use crate::host::needs;
 use crate::host::pressure;
 use crate::host::process::{Process, handles_signal};
 use crate::host::replica;
+use crate::host::running_hooks::RunningHooks;
 use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
@@ -44,7 +45,9 @@ use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
-use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question, Thing};
+use crate::package::{
+    Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question, ResourceName, Thing,
+};
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
@@ -79,7 +82,7 @@ impl HostPlatform {
         agent_grace: Duration,
     ) -> Self {
         let services = Arc::new(Services::owned_by(&places.state_dir()));
-        let inspector = Arc::new(HostInspector::new(&places.run_dir(), services.clone()));
+        let inspector = Arc::new(HostInspector::new(&places.run_dir(), &places.state_dir(), services.clone()));
         let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
         let users = Arc::new(UserCache::load(places.run_dir().join("users.json")));
         Self {
@@ -222,7 +225,15 @@ impl Platform for HostPlatform {
     }
 
     async fn run_uncontained(&self, command: &ProgramSpec, within: Duration) -> Result<Ran, Trouble> {
-        uncontained::run(command, within).await
+        uncontained::run(command, within, &RunningHooks::new(&self.places.run_dir())).await
+    }
+
+    async fn end_hooks(&self, package: &PackageName, resource: &ResourceName) -> bool {
+        RunningHooks::new(&self.places.run_dir()).end(package.as_str(), resource.as_str()).await
+    }
+
+    async fn leads_into(&self, path: &str, mount_points: &[String]) -> bool {
+        needs::links::mount_of(vec![path.to_owned()], mount_points.to_vec()).await.is_some()
     }
 
     fn replica_paths(&self, package: &PackageName) -> (String, String) {

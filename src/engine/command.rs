@@ -430,6 +430,20 @@ pub enum Command {
         /// The changed results; none for a package that is no longer probed.
         results: Vec<(PackageName, Option<super::placement::readiness::Probed>)>,
     },
+    /// A node has run the hooks for its new role in a package.
+    ReportHooks {
+        /// The package that has the hooks.
+        package: PackageName,
+        /// The node, its role and the outcome.
+        result: super::placement::hook_failures::HookResult,
+    },
+    /// A member has asked a running node's fence devices for its power status.
+    ReportPowerTest {
+        /// The running node.
+        node: NodeId,
+        /// The answers of its devices.
+        test: super::fence::PowerTest,
+    },
     /// Replaces [`super::State::service_problems`].
     ReportService {
         /// The leader's current findings.

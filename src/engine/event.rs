@@ -34,6 +34,7 @@ pub struct Event {
     ///   `misconfigured`.
     /// - Owner's reports: `starting`, `running`, `stopping`, `held`, and `report` if the phase is unchanged.
     /// - Second instances: `stop_owed`, `stop_confirmed`, `duplicate_gone`, `uncontested`.
+    /// - Hooks and fence probes: `hook_failed`, `hook_recovered`, `fence_unready`, `fence_ready`.
     /// - Updates: `restart`, `restart_failed`, `update_failed`, `restored`.
     /// - Replication: `seeded`, `promoting`, `following`, `in_sync`, `stale`, `rebuilding`, `outside_writes`,
     ///   `outside_writes_gone`, `kept`.

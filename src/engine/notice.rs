@@ -83,6 +83,10 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("stop_confirmed", Severity::Info),
     ("outside_writes", Severity::Critical),
     ("outside_writes_gone", Severity::Info),
+    ("hook_failed", Severity::Critical),
+    ("hook_recovered", Severity::Info),
+    ("fence_unready", Severity::Warning),
+    ("fence_ready", Severity::Info),
     ("kept", Severity::Warning),
     ("uncontained", Severity::Warning),
     ("misconfigured", Severity::Warning),
@@ -115,6 +119,8 @@ fn problem_of(kind: &str) -> Option<&'static str> {
         "duplicate_gone" => Some("duplicate"),
         "stop_confirmed" => Some("stop_owed"),
         "outside_writes_gone" => Some("outside_writes"),
+        "hook_recovered" => Some("hook_failed"),
+        "fence_ready" => Some("fence_unready"),
         _ => None,
     }
 }

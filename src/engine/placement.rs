@@ -1,5 +1,6 @@
 //! Chooses a package's node: filters rule nodes out, each with a reason, and the remaining ones are ranked.
 
+pub(crate) mod hook_failures;
 pub(crate) mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};

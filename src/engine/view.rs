@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::dependencies;
 use super::maintenance::Directive;
+use super::placement::hook_failures::reported_by_owner;
 use super::placement::readiness::verdict;
 use super::placement::unreached;
 use super::replication::Group;
@@ -161,11 +162,12 @@ pub struct NodeView {
     pub resources: Vec<ResourceReport>,
 }
 
-/// Why the owner may be unable to serve clients. This includes flapping and an unconfirmed provider, which cause no
-/// move.
+/// Why the owner may be unable to serve clients. This includes flapping, an unconfirmed provider and a failed hook, which
+/// cause no move.
 pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
     let other = super::steering::unconfirmed(entry).or(state.service_problems.flapping(&entry.definition.name));
-    unreached(state, entry, owner.node).or(other.map(str::to_owned))
+    let other = other.or(reported_by_owner(entry)).map(str::to_owned);
+    unreached(state, entry, owner.node).or(other).or_else(|| state.failed_role(entry, owner.node))
 }
 
 /// The status of a package; `None` if it does not exist.

@@ -95,15 +95,35 @@ pub(super) async fn run_command(
         Err(why) if why.kind() == ErrorKind::NotFound => return FenceSaid::Absent,
         Err(why) => return FenceSaid::Failed { why: format!("cannot run {agent}: {why}") },
     };
-    // The ID cannot be reused while the group has members, and the kernel does not reuse IDs immediately.
-    let group = child.id().and_then(|pid| i32::try_from(pid).ok()).map(Pid::from_raw);
+    let group = ProcessGroup::of(&child);
     let said = communicate(&mut child, input, hidden, within, keep).await;
-    if let Some(group) = group {
-        // The group is usually empty by now.
-        let _ = killpg(group, Signal::SIGKILL);
-    }
+    // The group is usually empty by now.
+    drop(group);
     let _ = timeout(KERNEL_WAIT, child.wait()).await;
     said
+}
+
+/// Kills a child's process group when it is dropped, also if the caller is cancelled.
+pub(super) struct ProcessGroup(Option<Pid>);
+
+impl ProcessGroup {
+    /// The ID cannot be reused while the group has members, and the kernel does not reuse IDs immediately.
+    pub(super) fn of(child: &Child) -> Self {
+        Self(child.id().map(|pid| Pid::from_raw(pid.cast_signed())))
+    }
+
+    /// Lets the group live on, and returns its ID.
+    pub(super) fn release(&mut self) -> Option<Pid> {
+        self.0.take()
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            let _ = killpg(group, Signal::SIGKILL);
+        }
+    }
 }
 
 pub(super) fn command(program: &str) -> Command {

@@ -4,7 +4,7 @@
 //! - [`clock`]: reads the system clocks.
 //! - [`sched`]: real-time scheduling, memory locking and OOM protection, and resetting them for child programs.
 //! - [`process`]: pidfd handles, which prevent signalling a reused PID.
-//! - `procfs`: information about other processes.
+//! - `procfs`: information about other processes. `listeners`: the ports on which they accept clients.
 //! - `containment`: checks that lease expiry would kill all processes of a resource.
 //! - `loopback_demo`: recognizes the demo's nodes that run without namespaces.
 //! - [`kill_timer`]: a kernel timer that kills its own process at an absolute time.
@@ -22,6 +22,7 @@
 //! - [`pressure`]: pressure stall information for CPU, I/O and memory.
 //! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
 //! - [`fence_agent`]: runs fence agents with time and output limits. `uncontained`: runs hooks and `on_host` checks.
+//! - `running_hooks`: ends the hooks of a node's previous role.
 //! - `health_port`, `leased_route`: the processes that advertise an owner to load balancers and routers.
 //! - [`watchdog`]: the watchdog device.
 //! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
@@ -41,6 +42,7 @@ pub mod keeper_link;
 pub mod kill_timer;
 #[doc(hidden)]
 pub mod leased_route;
+pub(crate) mod listeners;
 pub(crate) mod loopback_demo;
 pub mod mounts;
 pub mod nd;
@@ -55,6 +57,7 @@ pub mod pressure;
 pub mod process;
 pub(crate) mod procfs;
 pub(crate) mod replica;
+pub(crate) mod running_hooks;
 pub mod sched;
 pub(crate) mod secrets;
 pub mod shared_port;

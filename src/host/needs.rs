@@ -3,6 +3,7 @@
 mod blockers;
 pub(crate) mod database;
 mod image;
+pub(crate) mod links;
 mod network;
 pub(crate) mod probes;
 mod steering;
@@ -88,7 +89,8 @@ fn lacking(finding: Finding) -> Examination {
 async fn examine_need(need: &Need) -> Examination {
     let mut found = check_need(need).await;
     // A script, unit or agent that is missing altogether is certain to fail.
-    if let Some(finding) = found.findings.first_mut().filter(|finding| !finding.prevents_start) {
+    if let Some(finding) = found.findings.first_mut().filter(|finding| !finding.prevents_start && !finding.is_warning())
+    {
         finding.prevents_start = start_blocker(need).await.is_some();
     }
     found
@@ -380,16 +382,30 @@ async fn agent_and_parameters(need: &Need, agent: &OcfResource, is_complete: boo
         let found =
             found.map(|flaw| Finding { key: PARAMETERS.to_owned(), wrong, ..need.lacks(flaw.what, flaw.remedy) });
         outcome.findings = found.collect();
-        if !outcome.findings.is_empty() || !is_complete {
+        if !outcome.findings.is_empty() {
             return outcome;
         }
     }
+    let unverified = |why: &str| {
+        let what = format!("cannot verify '{}': {why}", need.resource);
+        Finding::warning(need.resource.clone(), need.key, &what, "test the node with `pkgctl move`")
+    };
     if from_files.iter().any(String::is_empty) {
+        outcome.findings.push(unverified("validate-all needs a secret that is not available"));
         return outcome;
     }
     let validated = validated(agent, &path, &environment).await;
     let masked = |what: &str| strike(what, from_files.iter().flat_map(|value| value.lines()));
-    outcome.findings.extend(validated.err().map(|(what, remedy)| need.lacks(masked(&what), remedy)));
+    outcome.findings.extend(validated.err().map(|(what, remedy)| {
+        if is_complete {
+            need.lacks(masked(&what), remedy)
+        } else {
+            unverified(&format!(
+                "validate-all fails, perhaps only without the package's filesystems: {}",
+                masked(&what)
+            ))
+        }
+    }));
     outcome
 }
 

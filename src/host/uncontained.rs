@@ -7,27 +7,33 @@ use std::io::{self, Write};
 use std::process::Stdio;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setuid};
+use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::{fence_agent, sched};
+use super::fence_agent::{self, ProcessGroup};
+use super::running_hooks::RunningHooks;
+use super::sched;
 use crate::package::Millis;
 use crate::resource::{ProgramSpec, Ran, Trouble};
 
-/// Waits up to `within` for the command. After that, it is killed only if `ends_whole` is set.
-pub(crate) async fn run(spec: &ProgramSpec, within: Duration) -> Result<Ran, Trouble> {
+/// Waits up to `within` for the command. A check, which has `ends_whole` set, is killed after that or if the caller is cancelled.
+/// A hook continues until `hooks` ends it.
+pub(crate) async fn run(spec: &ProgramSpec, within: Duration, hooks: &RunningHooks) -> Result<Ran, Trouble> {
     let failed = |error: io::Error| Trouble::Failed(format!("cannot run it: {error}"));
     let program = spec.command.first().map_or("", String::as_str);
     let mut child = fence_agent::spawn(program, command(program, spec)).await.map_err(failed)?;
+    let mut group = ProcessGroup::of(&child);
+    if !spec.ends_whole
+        && let Some(pid) = group.release()
+    {
+        hooks.add(spec, pid);
+    }
     let Ok(status) = timeout(within, child.wait()).await else {
-        if let Some(group) = child.id().filter(|_| spec.ends_whole) {
-            let _ = killpg(Pid::from_raw(group.cast_signed()), Signal::SIGKILL);
-        }
         return Err(Trouble::Failed(format!("it did not finish within {}", Millis::from(within))));
     };
+    group.release();
     let status = status.map_err(failed)?;
     let how = status.code().map_or_else(|| status.to_string(), |code| format!("exit code {code}"));
     Ok(Ran { code: status.code(), how, said: String::new() })

@@ -25,12 +25,32 @@ pub(crate) async fn find(uuid: &str, disks: &[String], within: Duration) -> Resu
     match fence_agent::run_with("blkid", &arguments, &BTreeMap::new(), within, Keep::Beginning).await {
         FenceSaid::Ran { code: 0 | NOT_FOUND, output } => {
             let is_candidate = |path: &&str| block::number(Path::new(path)).is_ok_and(|n| candidates.contains_key(&n));
-            Ok(output.split_whitespace().filter(is_candidate).map(str::to_owned).collect())
+            Ok(mountable(output.split_whitespace().filter(is_candidate).collect()))
         }
         FenceSaid::Ran { code, output } => Err(format!("blkid failed with exit code {code}: {output}")),
         FenceSaid::Failed { why } => Err(format!("blkid failed: {why}")),
         FenceSaid::Absent => Err("blkid is not installed on this node; install util-linux".to_owned()),
     }
+}
+
+/// Omits LVM snapshots, and the devices beneath another match, such as the legs of a mirror or an origin's `-real` map.
+fn mountable(matches: Vec<&str>) -> Vec<String> {
+    let number = |path: &str| block::number(Path::new(path)).ok();
+    let numbers: Vec<DeviceNumber> = matches.iter().filter_map(|path| number(path)).collect();
+    let is_mountable = |device: DeviceNumber| {
+        let is_component = numbers.iter().any(|other| *other != device && block::beneath(*other).contains(&device));
+        numbers.len() == 1 || !(is_component || is_snapshot(device))
+    };
+    matches.into_iter().filter(|path| number(path).is_some_and(is_mountable)).map(str::to_owned).collect()
+}
+
+/// A snapshot is stacked on a `-cow` map. So is an origin during a merge, but that also has its own `-real` map.
+fn is_snapshot(device: DeviceNumber) -> bool {
+    let id = |device| fs::read_to_string(format!("/sys/dev/block/{device}/dm/uuid")).ok();
+    let Some(own) = id(device).filter(|id| id.starts_with("LVM-")) else { return false };
+    let beneath: Vec<String> = block::beneath(device).into_iter().filter_map(id).collect();
+    let has = |suffix: &str| beneath.iter().any(|id| id.trim_end().ends_with(suffix));
+    has("-cow") && !has(&format!("{}-real", own.trim_end()))
 }
 
 fn devices_on(disks: &[String]) -> BTreeMap<DeviceNumber, String> {

@@ -129,6 +129,11 @@ impl Resource {
         Some(Self { name, kind, check: None, ..self.clone() })
     }
 
+    /// Whether it consists of hooks and sets `harmless = true`.
+    pub(crate) fn is_harmless(&self) -> bool {
+        self.kind.options().is_some_and(|options| options.harmless)
+    }
+
     /// Whether it consists of processes and sets `unfenced = true`.
     pub(crate) fn is_unfenced(&self) -> bool {
         self.kind.schema().has_processes && self.kind.spec().guarantee(None) == Guarantee::Nothing

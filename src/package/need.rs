@@ -129,6 +129,17 @@ pub struct Examination {
 }
 
 impl Need {
+    /// The file or directory that is required, if any.
+    pub(crate) fn path(&self) -> Option<&str> {
+        match &self.thing {
+            Thing::Executable(path) | Thing::Script(path) | Thing::Directory(path) => Some(path),
+            Thing::Secret(path) | Thing::Certificates(path) | Thing::Path(path) => Some(path),
+            Thing::Interface(_) | Thing::FreeAddress(_) | Thing::FreePort(_) | Thing::Tun | Thing::User(_) => None,
+            Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) => None,
+            Thing::Unit(_) | Thing::Agent { .. } | Thing::Image(_) => None,
+        }
+    }
+
     /// A non-fatal finding that this requirement is not met.
     pub fn lacks(&self, what: String, remedy: String) -> Finding {
         Finding {
@@ -149,7 +160,7 @@ impl Need {
 
 /// A package's requirements on each node, except for files and devices that its own resources provide.
 pub fn needs(package: &Package) -> Vec<Need> {
-    let mounts: Vec<&str> = package.resources.iter().filter_map(|resource| mount(resource.kind.hold())).collect();
+    let mounts: Vec<&str> = package.mount_points().collect();
     let is_mounted = |path: &str| mounts.iter().any(|mount| is_below(path, mount));
     let mut found = Vec::new();
     for (at, resource) in package.resources.iter().enumerate() {
@@ -191,6 +202,12 @@ pub fn needs(package: &Package) -> Vec<Need> {
         }
     }
     found
+}
+
+impl Package {
+    pub(crate) fn mount_points(&self) -> impl Iterator<Item = &str> {
+        self.resources.iter().filter_map(|resource| mount(resource.kind.hold()))
+    }
 }
 
 fn mount(hold: Hold<'_>) -> Option<&str> {

@@ -3,7 +3,10 @@
 
 use std::net::SocketAddr;
 
+use serde::{Deserialize, Serialize};
+
 use super::kind::{Hold, Replicated, Steering};
+use super::uuid::{self, Search};
 use super::{Finding, Need, NodeName, On, Package, ProgramResource, Resource, ResourceName, Thing, addresses, needs};
 
 /// One test for one resource.
@@ -33,6 +36,10 @@ pub(crate) enum ProbeTest {
     Examine(Need),
     /// No other process listens where the health check expects the service.
     Port(SocketAddr),
+    /// No other process listens where the service does on its owner.
+    Listener(Listener),
+    /// Only one of the package's devices has the filesystem's UUID.
+    Uuid(Search),
     /// `exclusive` has the mount points and addresses that only the owner has.
     Validate {
         program: ProgramResource,
@@ -40,6 +47,32 @@ pub(crate) enum ProbeTest {
     },
     /// A provider's `where`.
     Provider(ProgramResource),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Protocol {
+    Tcp,
+    Udp,
+}
+
+/// A socket on which a process accepts clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Listener {
+    pub protocol: Protocol,
+    pub address: SocketAddr,
+}
+
+impl Listener {
+    /// Whether one keeps the other from binding its address. An IPv6 wildcard normally covers IPv4 too.
+    pub fn conflicts_with(self, other: Self) -> bool {
+        let covers = |wide: SocketAddr, narrow: SocketAddr| {
+            wide.ip() == narrow.ip() || (wide.ip().is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4()))
+        };
+        self.protocol == other.protocol
+            && self.address.port() == other.address.port()
+            && (covers(self.address, other.address) || covers(other.address, self.address))
+    }
 }
 
 /// The result of a [`Probe`].
@@ -55,12 +88,24 @@ pub enum ProbeOutcome {
 }
 
 impl Probe {
+    /// The test that a standby leaves a port free for a resource.
+    pub(crate) fn listener(resource: ResourceName, listener: Listener) -> Self {
+        Self { resource, key: "kind", test: ProbeTest::Listener(listener) }
+    }
+
+    /// Whether the probe can keep one of the package's filesystems or devices open.
+    pub(crate) fn may_use_storage(&self) -> bool {
+        matches!(self.test, ProbeTest::Validate { .. } | ProbeTest::Uuid(_))
+    }
+
     pub(crate) fn finding(&self, outcome: ProbeOutcome) -> Option<Finding> {
         let resource = self.resource.clone();
         match outcome {
             ProbeOutcome::Passed => None,
             ProbeOutcome::Failed(what, remedy) => {
-                Some(Finding { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start: true })
+                // The service may share the port, or stop the other process first.
+                let prevents_start = !matches!(self.test, ProbeTest::Listener(_));
+                Some(Finding { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start })
             }
             ProbeOutcome::Unknown(why) => {
                 let what = format!("cannot verify '{resource}': {why}");
@@ -127,6 +172,9 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, sta
             // With this variable, the command would be taken for a process that has escaped from the resource.
             program.environment.remove("PKG_RESOURCE");
             add("validate", ProbeTest::Validate { program, exclusive: exclusive.clone() });
+        }
+        if let (Standing::Owner(_), Some(search)) = (standing, uuid::search(&package.resources, resource)) {
+            add("device", ProbeTest::Uuid(search));
         }
         if standing == Standing::Standby {
             if let Some(Steering::Provider(cloud)) = resource.kind.spec().steering() {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::launch::{Launch, daemon_problem};
 use super::{Place, Target};
 use crate::package::kind::{Hold, Verb};
+use crate::package::probe::Listener;
 use crate::package::{NodeName, Resource};
 
 /// An escape within this time after the start fails the start. A later one only lowers the guarantee: stopping a service
@@ -64,6 +65,12 @@ pub struct Evidence {
     /// Why the latest attempt to stop the parts outside the lease has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stop_failure: Option<String>,
+    /// It was started before the last boot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_rebooted: bool,
+    /// The ports of the last inspection, each with whether the one before saw it too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    listeners: Vec<(Listener, bool)>,
 }
 
 /// The result of inspecting one instance once.
@@ -159,7 +166,36 @@ impl Instance {
 
     /// Whether a crash can explain why the service has no process.
     pub(crate) fn may_have_crashed(&self) -> bool {
-        !self.resource.is_unfenced() && !self.evidence.runs_elsewhere
+        self.evidence.has_rebooted || (!self.resource.is_unfenced() && !self.evidence.runs_elsewhere)
+    }
+
+    /// Records the ports on which the service listens now.
+    pub(crate) fn observe_listeners(&mut self, seen: BTreeSet<Listener>) {
+        let known = &self.evidence.listeners;
+        let is_lasting = |listener| known.iter().any(|(other, _)| *other == listener);
+        self.evidence.listeners = seen.into_iter().map(|listener| (listener, is_lasting(listener))).collect();
+    }
+
+    /// The ports that the service keeps open.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = Listener> {
+        self.evidence.listeners.iter().filter(|(_, is_lasting)| *is_lasting).map(|(listener, _)| *listener)
+    }
+
+    /// The instance as a reboot would leave it, if its stop command must still run then.
+    pub(crate) fn after_reboot(&self) -> Option<Self> {
+        (matches!(self.resource.kind.hold(), Hold::Verbs(_)) && self.needs_stop_command()).then(|| Self {
+            began_us: None,
+            started_us: self.started_us.map(|_| 0),
+            leash: None,
+            operation: None,
+            evidence: Evidence {
+                has_processes: Some(false),
+                has_rebooted: true,
+                stop_failure: self.evidence.stop_failure.clone(),
+                ..Evidence::default()
+            },
+            ..self.clone()
+        })
     }
 
     /// The part of the service that is known to run outside the lease, and the remedy.

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use pkgctl::lab::{Moment, SharedDisk};
 
 use super::bench::{self, Bench};
+use super::outages::{logging, until_notified};
+use super::stops::script;
+use super::updates::{expect, pid, program, start};
 
 const AGENT: &str = "/usr/sbin/fence_dummy";
 /// The package's nodes. All nodes of a lab share one kernel and one disk, so a former owner can return only while no
@@ -199,12 +202,17 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
     std::fs::write(scratch.join("left"), "off").unwrap();
     let (code, said) = bench.try_ctl("n1", &["fence", "test", "n3"]);
     assert!(code == 0 && said.contains("device 2 is off, although n3 has power"), "{said}");
-    bench.ctl("n1", &["fence", "on", "n3"]);
     let fence = |action: &str| {
         std::fs::write(&calls, "").unwrap();
         let (code, said) = bench.try_ctl("n1", &["fence", action, "n3", "--force"]);
         (code, std::fs::read_to_string(&calls).unwrap().replace('\n', "; "), said)
     };
+    // That outlet may belong to another machine, so its level is no fallback.
+    std::fs::write(scratch.join("bmc.broken"), "").unwrap();
+    let (code, called, said) = fence("off");
+    assert!(code == 1 && called.is_empty() && said.contains("does not count as fencing"), "{said}");
+    std::fs::remove_file(scratch.join("bmc.broken")).unwrap();
+    bench.ctl("n1", &["fence", "on", "n3"]);
     assert_eq!(fence("reboot").1, "bmc reboot; ");
     // A power-off that is ordered during a reboot follows it.
     std::fs::write(&calls, "").unwrap();
@@ -227,4 +235,33 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
         code == 1 && said.contains("level 1:") && said.contains("level 2: device 3:"),
         "one outlet is not enough: {said}"
     );
+}
+
+#[lab]
+fn a_device_that_calls_the_running_owner_off_does_not_count_until_it_tests_correctly() {
+    let Some(bench) = Bench::founded_with(&OWNERS, "vm", |place| logging(place, "fence_unready")) else { return };
+    for node in &OWNERS[1..] {
+        bench.join(node);
+    }
+    let ctl = |line: &str| bench.try_ctl("n3", &line.split(' ').collect::<Vec<_>>());
+    let device = script(&bench, "device", "case $(cat) in *action=status*) [ -e $0.on ] || exit 2 ;; esac");
+    expect(ctl(&format!("fence set n1 --agent {device} --unchecked")), 0, "");
+    start(&bench, "testpkg1", &(program("web", &["/bin/sleep", "1001"]) + "unfenced = true\n"));
+    let warning = "has reported n1 as off while it was running";
+    bench.until("the background test objects", || ctl("status").1.contains(warning));
+
+    std::fs::write(format!("{device}.on"), "").unwrap();
+    expect(ctl("fence test n1"), 0, "passed");
+    bench.until("the warning ends", || !ctl("status").1.contains(warning));
+    until_notified(&bench, "fence_unready");
+    until_notified(&bench, "fence_ready");
+
+    std::fs::remove_file(format!("{device}.on")).unwrap();
+    expect(ctl("fence test n1"), 1, "but the node is online");
+    bench.wait_for_all_nodes();
+    bench.lab.power_off("n1").unwrap();
+    bench.until("the failover waits", || ctl("status testpkg1").1.contains("does not count as fencing"));
+    assert_eq!(pid(&bench, "n2", "1001"), None);
+    expect(ctl("fence confirm n1"), 0, "confirmed");
+    bench.until("n2 takes over", || pid(&bench, "n2", "1001").is_some());
 }

@@ -24,7 +24,8 @@ fn import(bench: &Bench, check: &str, notify: &str) -> String {
         fs::write(&path, text).unwrap();
         path
     });
-    bench.ctl("n1", &["import", &first, &second, "--nodes", "n1,n2", "--to", &directory]);
+    let report = bench.ctl("n1", &["import", &first, &second, "--nodes", "n1,n2", "--to", &directory]);
+    assert_eq!(report.contains("harmless = true"), !notify.is_empty(), "{report}");
     format!("{directory}/testpkg1.toml")
 }
 
@@ -40,7 +41,7 @@ fn until_notified(bench: &Bench, notify: &str, node: &str, expected: &str) {
 fn notify_scripts_follow_each_nodes_role() {
     let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
     let check = script(&bench, "check", "[ ! -e $0.$PKG_NODE ]");
-    let record = format!("echo \"$* $(ip -o address | grep -c {}/)\" >>$0.$PKG_NODE; exit 1", floating_address(0));
+    let record = format!("echo \"$* $(ip -o address | grep -c {}/)\" >>$0.$PKG_NODE", floating_address(0));
     let notify = script(&bench, "notify", &record);
     let file = import(&bench, &check, &format!("notify \"{notify} PEER\""));
     let calls = |node: &str| fs::read_to_string(format!("{notify}.{node}")).unwrap_or_default();
@@ -54,9 +55,6 @@ fn notify_scripts_follow_each_nodes_role() {
     assert_eq!(calls("n1"), "n2 INSTANCE testpkg1 MASTER 150 1\n");
     assert_eq!(calls("n2"), "n1 INSTANCE testpkg1 BACKUP 100 0\n");
 
-    bench.until("the failed hook is reported", || {
-        bench.cluster()["cluster"]["warnings"].to_string().contains("a hook has not succeeded")
-    });
     bench.kill_role("n1", "agent");
     bench.agent_up("n1");
     fs::write(format!("{check}.n1"), "").unwrap();

@@ -44,10 +44,21 @@ fn behind_a_proxy(place: &LabNode) -> Vec<String> {
     env.map(str::to_owned).into_iter().chain(agent(place)).collect()
 }
 
-pub fn logging_quorum(place: &LabNode) -> Vec<String> {
+/// An agent that logs the notifications of one kind of event, and of its end.
+pub fn logging(place: &LabNode, event: &str) -> Vec<String> {
     let command = format!("[\"/bin/sh\", \"-c\", \"cat >> {}\"]", log_file(place).display());
-    configure(place, &format!("[[notify]]\ncommand = {command}\nevents = [\"quorum_lost\"]\n"));
+    configure(place, &format!("[[notify]]\ncommand = {command}\nevents = [{event:?}]\n"));
     agent(place)
+}
+
+pub fn logging_quorum(place: &LabNode) -> Vec<String> {
+    logging(place, "quorum_lost")
+}
+
+#[track_caller]
+pub fn until_notified(bench: &Bench, event: &str) {
+    let file = log_file(bench.lab.place("n1"));
+    bench.until(&format!("{event} is sent"), || fs::read_to_string(&file).is_ok_and(|text| text.contains(event)));
 }
 
 pub fn quorum_events(bench: &Bench, node: &str) -> Vec<String> {

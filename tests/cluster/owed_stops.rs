@@ -58,4 +58,14 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     expect(ctl("halt testpkg1"), 1, "n1 may still run");
     expect(ctl("clear testpkg1 --node n1"), 0, "cleared");
     expect(ctl("halt testpkg1"), 0, "stopped in the whole cluster");
+
+    // The file survives the reboot, so the node still runs its stop.
+    assert!(is_active("n1"));
+    bench.lab.power_on("n1").unwrap();
+    bench.agent_up("n1");
+    bench.until("n1 has registered", || {
+        let has_registered = bench.cluster()["cluster"]["nodes"][0]["session"].is_number();
+        assert!(!has_registered || !is_active("n1"), "n1 has given the all-clear without a stop");
+        has_registered
+    });
 }

@@ -18,7 +18,6 @@ use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Statu
 use crate::engine::dependencies::lack;
 use crate::engine::lease::majority;
 use crate::engine::maintenance::Directive;
-use crate::engine::marker::Marker;
 use crate::engine::notice::Lost;
 use crate::engine::placement::{Barred, place};
 use crate::engine::planner::Note;
@@ -352,13 +351,20 @@ fn standalone_warning(state: &ClusterState) -> Option<String> {
     })
 }
 
+/// A failed promotion is reported as a package that clients cannot reach.
 fn hook_warnings(state: &ClusterState) -> impl Iterator<Item = String> {
-    state.packages.iter().filter(|(_, entry)| entry.owner.is_some()).filter_map(|(name, entry)| {
-        let failed = entry.report.as_ref()?.resources.iter().find(|it| Marker::HookFailed.marks(&it.detail))?;
-        Some(format!(
-            "'{name}': {}; check the service on the owner, or retry with `pkgctl restart {name}`",
-            failed.detail
-        ))
+    state.packages.iter().flat_map(move |(name, entry)| {
+        let current = state.hook_failures(entry).filter(|(failure, _)| failure.is_current);
+        current.filter_map(move |(failure, resource)| {
+            let is_owner = entry.owner.as_ref().is_some_and(|owner| owner.node == failure.result.node);
+            let node = state.name_of(failure.result.node);
+            (!is_owner || resource.is_harmless()).then(|| {
+                format!(
+                    "'{name}' on {node}: {}; check the service there, then run `pkgctl clear {name} --node {node}`",
+                    failure.describe()
+                )
+            })
+        })
     })
 }
 

@@ -143,6 +143,7 @@ fn copy_warnings(copy: &ReplicaView) -> Vec<Finding> {
 fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
     let weak =
         view.resources.iter().filter(|one| one.resource.on.is_owner() && one.guarantee == Guarantee::Nothing.word());
+    let has_hooks = weak.clone().any(|one| one.resource.kind.hooks().is_some());
     let weak = list(weak.map(|one| &one.resource.name));
     let unfenced = survey.fences.iter().filter(|fence| fence.device.is_none()).map(|fence| &fence.node);
     let unfenced = list(unfenced.filter(|name| view.nodes.iter().any(|node| node.name == **name)));
@@ -152,7 +153,11 @@ fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
              fence device for {unfenced}",
             view.name
         );
-        Finding::problem("guarantee", message, "add fence devices with `pkgctl fence set`; see docs/guides/fencing.md")
+        let mut remedy = "add fence devices with `pkgctl fence set`; see docs/guides/fencing.md".to_owned();
+        if has_hooks {
+            remedy.push_str(". For hooks that only log or notify, replace `unfenced` with `harmless = true`");
+        }
+        Finding::problem("guarantee", message, remedy)
     })
 }
 

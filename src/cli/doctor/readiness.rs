@@ -1,7 +1,7 @@
 //! Findings from the readiness verdicts and the fence tests, including what could not be verified.
 
 use super::survey::{Survey, active};
-use super::{Finding, list};
+use super::{Finding, Severity, list};
 use crate::api::types::FenceTest;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::output::quoted;
@@ -23,8 +23,20 @@ fn is_standby(view: &PackageView, one: &ReadinessView) -> bool {
 }
 
 fn failure(survey: &Survey, one: &ReadinessView) -> Option<Finding> {
-    let ReadinessView { package, node, verdict: Verdict::Failing { cause, reason }, .. } = one else { return None };
+    let ReadinessView { package, node, .. } = one;
+    let hook = |reason| {
+        let remedy = format!("check the service there, then run `pkgctl clear {package} --node {node}`");
+        Finding::problem("hook", format!("'{package}' on {node}: {reason}"), remedy)
+    };
+    let (cause, reason) = match &one.verdict {
+        Verdict::Failing { cause, reason } => (cause, reason),
+        Verdict::Unknown { cause: Cause::Hook, reason } => {
+            return Some(Finding { severity: Severity::Advice, ..hook(reason) });
+        }
+        Verdict::Unknown { .. } | Verdict::Verified => return None,
+    };
     match cause {
+        Cause::Hook => Some(hook(reason)),
         Cause::StopOwed => {
             let remedy = format!(
                 "bring {node} back or fence it, or stop the service there and run `pkgctl clear {package} --node {node}`"
@@ -54,6 +66,7 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
         findings.push(Finding::advice("unverified", message, format!("test it with `pkgctl move {name} --to NODE`")));
     }
     let services = view.resources.iter().map(|one| &one.resource).filter(|resource| resource.has_leased_processes());
+    let services = services.filter(|resource| resource.kind.hooks().is_none());
     let unchecked =
         services.filter(|resource| resource.kind.verification().is_none_or(|keys| keys.validate.is_empty()));
     let unchecked = list(unchecked.map(|resource| &resource.name));

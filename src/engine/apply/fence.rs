@@ -3,7 +3,7 @@
 
 use super::step::{NewEvent, Step, clip};
 use crate::engine::fence::levels::DEVICES_MAX;
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice};
+use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice, PowerTest};
 use crate::engine::state::Session;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
 use crate::package::{NodeName, PackageName};
@@ -82,6 +82,18 @@ pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected
     step.record(
         NewEvent::new("fence_deleted", wording::fence_device_deleted(step.state.level, node)).node(Some(node.clone())),
     );
+    Ok(Reply::Done)
+}
+
+/// Records which devices gave the right power status for a running node.
+pub(super) fn report_power_test(step: &mut Step, node: NodeId, test: &PowerTest) -> Result<Reply, Rejected> {
+    step.member(node)?;
+    let distrusted = step.state.distrusted_after(node, test);
+    if distrusted == step.state.distrusted(node) {
+        return Ok(Reply::Already);
+    }
+    step.state.distrusted_fence_devices.insert(node, distrusted);
+    step.state.distrusted_fence_devices.retain(|_, devices| !devices.is_empty());
     Ok(Reply::Done)
 }
 

@@ -13,6 +13,7 @@ mod copy_history;
 mod everywhere;
 mod expire;
 mod fence;
+mod hooks;
 mod keep_running;
 mod keys;
 mod kv;
@@ -171,6 +172,8 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::RevokeOperator { name } => operator::revoke(step, name),
         Command::ReportStop { package, node, owed } => owed_stop::report(step, package, *node, owed.as_ref()),
         Command::ReportProbes { node, results } => switchover::report_probes(step, *node, results),
+        Command::ReportHooks { package, result } => hooks::report(step, package, result),
+        Command::ReportPowerTest { node, test } => fence::report_power_test(step, *node, test),
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),

@@ -329,11 +329,12 @@ pub(super) fn clear_failure(step: &mut Step, package: &PackageName, node: &NodeN
     check_listed(step, package, node)?;
     let why = wording::failure_cleared(step.state.level, node);
     let cause = step.cause(&why);
+    let had_failed_hooks = step.state.node_named(node).is_some_and(|id| super::hooks::clear(step, package, id));
     let entry = step.package_mut(package)?;
     match entry.eligibility.get(node) {
         Some(Eligibility::Failed { .. }) => {}
         Some(Eligibility::NotRun | Eligibility::Eligible | Eligibility::Withdrawn { .. }) | None => {
-            return Ok(Reply::Already);
+            return Ok(if had_failed_hooks { Reply::Done } else { Reply::Already });
         }
     }
     entry.eligibility.insert(node.clone(), Eligibility::Eligible);

@@ -3,7 +3,7 @@
 use super::step::{NewEvent, Step, clip};
 use crate::engine::command::ReleaseOutcome;
 use crate::engine::dependencies::{bases, dependents, is_halted_with};
-use crate::engine::placement::readiness::{Probed, RESULTS_MAX};
+use crate::engine::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
 use crate::engine::reason::Reason;
 use crate::engine::retry::is_over;
 use crate::engine::state::PackageEntry;
@@ -39,7 +39,8 @@ pub(super) fn report_probes(
     node: NodeId,
     results: &[(PackageName, Option<Probed>)],
 ) -> Result<Reply, Rejected> {
-    step.member(node)?;
+    let name = step.member(node)?;
+    let had_fence_failure = fence_failure(step.state, node).is_some();
     for (package, result) in results.iter().take(RESULTS_MAX) {
         if step.state.packages.contains_key(package) {
             let probed = &mut step.state.evidence.entry(package.clone()).or_default().probed;
@@ -47,11 +48,27 @@ pub(super) fn report_probes(
             if let Some(result) = result {
                 let [unknown, fence_failure] =
                     [&result.unknown, &result.fence_failure].map(|text| text.as_deref().map(clip));
-                probed.insert(node, Probed { unknown, fence_failure, ..*result });
+                let listeners = result.listeners.iter().take(LISTENERS_MAX).cloned().collect();
+                probed.insert(node, Probed { unknown, fence_failure, listeners, ..*result });
             }
         }
     }
+    let event = match fence_failure(step.state, node) {
+        _ if step.state.level < Level::FIFTH => None,
+        Some(why) if !had_fence_failure => Some(NewEvent::new("fence_unready", format!("{name} {why}"))),
+        None if had_fence_failure => {
+            Some(NewEvent::new("fence_ready", format!("{name} no longer reports an unusable fence device")))
+        }
+        Some(_) | None => None,
+    };
+    if let Some(event) = event {
+        step.record(event.node(Some(name)));
+    }
     Ok(Reply::Done)
+}
+
+fn fence_failure(state: &State, node: NodeId) -> Option<&str> {
+    state.evidence.values().find_map(|evidence| evidence.probed.get(&node)?.fence_failure.as_deref())
 }
 
 /// Called before the ownership of `holder` ends: remembers the origin of a voluntary stop, or counts a failed switchover.

@@ -4,6 +4,7 @@
 //! the state and validation, and performs no I/O.
 
 pub mod call;
+pub(crate) mod distrust;
 pub(crate) mod levels;
 pub mod metadata;
 pub mod secret;
@@ -13,6 +14,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::distrust::PowerTest;
 pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
 use super::{LogIndex, NodeId, SessionId, State, WallMillis};

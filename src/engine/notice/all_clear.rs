@@ -25,9 +25,11 @@ fn resolves(event: &Event, problem: &Event, is_unavailable: bool) -> bool {
     let same_node = event.node == problem.node;
     match (problem.what.as_str(), event.what.as_str()) {
         ("fence_failed", "fenced" | "fence_confirmed" | "session") => same_node,
-        ("fence_failed" | "contested" | "duplicate" | "stop_owed" | "outside_writes", "removed") => same_node,
+        ("fence_failed" | "contested" | "duplicate" | "stop_owed" | "outside_writes" | "hook_failed", "removed") => {
+            same_node
+        }
         ("unowned" | "failed_everywhere" | "held", "available" | "deleted")
-        | ("duplicate" | "outside_writes", "deleted") => same_package,
+        | ("duplicate" | "outside_writes" | "hook_failed", "deleted") => same_package,
         ("unowned" | "failed_everywhere" | "held", "running") | ("held", "released") => same_package && !is_unavailable,
         ("unowned" | "failed_everywhere", "stopped") => same_package && event.node.is_none() && !is_unavailable,
         (problem, end) => problem_of(end) == Some(problem) && same_package && same_node,

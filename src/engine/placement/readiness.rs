@@ -4,24 +4,28 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::hook_failures::HookFailure;
 use super::unreached;
 use crate::engine::dependencies::colocated_bases;
 use crate::engine::replication::Group;
 use crate::engine::state::{PackageEntry, Phase};
 use crate::engine::{LogIndex, NodeId, State};
-use crate::package::probe::{Probe, Standing, probes};
-use crate::package::{NodeName, Package, PackageName};
+use crate::package::probe::{Listener, Probe, Standing, probes};
+use crate::package::{NodeName, Package, PackageName, ResourceName};
 
 /// Limits the size of a log entry.
 pub(crate) const RESULTS_MAX: usize = 128;
+pub(crate) const LISTENERS_MAX: usize = 16;
 
-/// The probes and starts of one package that did not fail. Failures are in [`State::switchovers`].
+/// The results of one package's probes, starts and hooks. Failures that prevent a start are in [`State::switchovers`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Evidence {
     pub(crate) probed: BTreeMap<NodeId, Probed>,
     /// The last revision that each node has run.
     pub(crate) ran: BTreeMap<NodeId, LogIndex>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hook_failures: Vec<HookFailure>,
 }
 
 /// A round of probes that found nothing to prevent a start.
@@ -33,6 +37,9 @@ pub struct Probed {
     pub(crate) unknown: Option<String>,
     /// A failed check of the fence device. It would delay a failover, but neither a start nor a switchover.
     pub(crate) fence_failure: Option<String>,
+    /// The fixed ports of the resources that the node runs as the owner, from level 5 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) listeners: Vec<(ResourceName, Listener)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +61,7 @@ pub(crate) enum Cause {
     Duplicate,
     Replica,
     Fence,
+    Hook,
     Down,
     NotProbed,
     /// A cause that a later release has added.
@@ -76,6 +84,7 @@ impl Evidence {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.probed.remove(&node);
         self.ran.remove(&node);
+        self.hook_failures.retain(|failure| failure.result.node != node);
     }
 }
 
@@ -115,9 +124,14 @@ pub(crate) fn verdict(state: &State, entry: &PackageEntry, node: NodeId) -> Verd
     if let Some(why) = Group::of(state, entry).and_then(|group| group.unready(node)) {
         return failing(Cause::Replica, why);
     }
+    if let Some(why) = state.failed_role(entry, node) {
+        return failing(Cause::Hook, why);
+    }
+    let doubt = state.hook_failures(entry).find(|(failure, _)| failure.result.node == node);
     match state.probed(package, node).filter(|probed| probed.revision == entry.revision) {
         None => unknown(Cause::NotProbed, "the node has not probed this definition"),
         Some(Probed { fence_failure: Some(why), .. }) => failing(Cause::Fence, why.clone()),
+        Some(_) if let Some((failure, _)) = doubt => unknown(Cause::Hook, &failure.describe()),
         Some(Probed { unknown: Some(why), .. }) => unknown(Cause::Probe, why),
         Some(Probed { unknown: None, .. }) => Verdict::Verified,
     }
@@ -158,9 +172,47 @@ impl State {
             Some(_) => Standing::Standby,
             None => Standing::Idle,
         };
+        let mut all = probes(definition, &self.bases_of(definition), &member.name, standing);
+        if let Some(entry) = entry.filter(|entry| standing == Standing::Standby && entry.definition == *definition) {
+            all.extend(self.listener_probes(entry, node).into_iter().flatten());
+        }
+        all
+    }
+
+    /// The mount points that a definition can use on its owner.
+    pub(crate) fn mount_points(&self, definition: &Package) -> Vec<String> {
+        let packages = self.bases_of(definition).into_iter().chain([definition]);
+        packages.flat_map(Package::mount_points).map(str::to_owned).collect()
+    }
+
+    fn bases_of(&self, definition: &Package) -> Vec<&Package> {
         let direct = definition.wishes.with.iter().filter_map(|name| self.packages.get(name));
         let bases = direct.flat_map(|base| colocated_bases(self, base).into_iter().chain([base]));
-        let bases: Vec<&Package> = bases.map(|base| &base.definition).collect();
-        probes(definition, &bases, &member.name, standing)
+        bases.map(|base| &base.definition).collect()
+    }
+
+    /// Tests a standby for the ports that the owner has reported.
+    fn listener_probes(&self, entry: &PackageEntry, standby: NodeId) -> Option<Vec<Probe>> {
+        let package = &entry.definition;
+        let owner = entry.owner.as_ref()?.node;
+        let probed = self.probed(&package.name, owner).filter(|it| it.revision == entry.revision)?;
+        // Packages that never share a node may use the same ports.
+        let is_displaced = |other: &PackageEntry| {
+            other.owner.as_ref().is_some_and(|owner| owner.node == standby)
+                && (package.wishes.apart_from.contains(&other.definition.name)
+                    || other.definition.wishes.apart_from.contains(&package.name))
+        };
+        if probed.listeners.is_empty() || self.packages.values().any(is_displaced) {
+            return None;
+        }
+        let owners_address = self.nodes.get(&owner)?.address.ip();
+        let own_address = self.nodes.get(&standby)?.address.ip();
+        let probe = |(resource, mut listener): (ResourceName, Listener)| {
+            if listener.address.ip() == owners_address {
+                listener.address.set_ip(own_address);
+            }
+            Probe::listener(resource, listener)
+        };
+        Some(probed.listeners.iter().cloned().map(probe).collect())
     }
 }

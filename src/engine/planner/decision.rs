@@ -194,6 +194,8 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportOutages { .. }
         | Command::ReportStop { .. }
         | Command::ReportProbes { .. }
+        | Command::ReportHooks { .. }
+        | Command::ReportPowerTest { .. }
         | Command::ReportService { .. }
         | Command::SetTwoNode { .. }
         | Command::SayTold { .. }

@@ -28,6 +28,7 @@ mod writes;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -40,6 +41,7 @@ use self::members::Members;
 use self::records::Records;
 use self::table::{LEASH_INIT, Table};
 use super::clock::monotonic_us;
+use super::listeners::Listeners;
 use super::process::signal_all;
 use super::procfs;
 use super::units::{Services, sessions};
@@ -54,6 +56,8 @@ const PROCFS_WITHIN: Duration = Duration::from_secs(5);
 /// Time for killed processes to disappear.
 const KILL_WITHIN: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A service's ports are read in every inspection for this long after its start, and later at this interval.
+const LISTENERS_EVERY: Duration = Duration::from_secs(60);
 
 /// The inspector of a real host.
 pub(crate) struct HostInspector {
@@ -61,17 +65,30 @@ pub(crate) struct HostInspector {
     services: Arc<Services>,
     records: Arc<Records>,
     clients: Arc<ClientWatch>,
+    /// When the ports of the instances were last read.
+    listeners_read_us: AtomicU64,
 }
 
 impl HostInspector {
-    /// Loads the previous agent's instances from the run directory.
-    pub fn new(run_dir: &Path, services: Arc<Services>) -> Self {
-        let (records, instances) = Records::load(run_dir);
+    /// Loads the previous agent's instances.
+    pub fn new(run_dir: &Path, state_dir: &Path, services: Arc<Services>) -> Self {
+        let (records, instances) = Records::load(run_dir, state_dir);
         let clients = Arc::new(ClientWatch::new(instances.clone()));
-        Self { instances, services, records: Arc::new(records), clients }
+        Self { instances, services, records: Arc::new(records), clients, listeners_read_us: AtomicU64::new(0) }
+    }
+
+    fn are_listeners_due(&self, instances: &[Instance]) -> bool {
+        let now_us = self.now_us();
+        let age = Duration::from_micros(now_us.saturating_sub(self.listeners_read_us.load(Ordering::Relaxed)));
+        let is_due = instances.iter().any(|one| age >= LISTENERS_EVERY || one.is_younger_than(LISTENERS_EVERY, now_us));
+        if is_due {
+            self.listeners_read_us.store(now_us, Ordering::Relaxed);
+        }
+        is_due
     }
 
     async fn inspect_all(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> Result<Inspection, String> {
+        let reads_listeners = self.are_listeners_due(&instances);
         let mut asked = Vec::new();
         for instance in instances {
             let main = match instance.resource.kind.hold().unit() {
@@ -91,12 +108,17 @@ impl HostInspector {
             clients.refresh();
             hazards.extend(listed.iter().filter_map(|resource| copies::in_table(table, &all, resource)));
             let mounts = writes::NetworkMounts::read();
+            let listeners = reads_listeners.then(Listeners::read);
             let mut scopes = BTreeSet::new();
             let observe = |(units, main, instance): (_, Option<Pid>, Instance)| {
                 let members = Members::of(table, &instance, main);
                 scopes.extend(members.contained.iter().copied().filter_map(sessions::of));
                 let network_mounts = mounts.written_by(&members.contained);
                 let seen = Observation { units, network_mounts, ..members.observation(table, &instance) };
+                if let Some(listeners) = listeners.as_ref().filter(|_| seen.has_processes == Some(true)) {
+                    let own = listeners.owned_by(&members.contained);
+                    all.update(&instance.place, |current| current.observe_listeners(own));
+                }
                 (instance, seen)
             };
             let observations = asked.into_iter().map(observe).collect();

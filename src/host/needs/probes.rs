@@ -12,7 +12,7 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
-use super::{CHECK_TIMEOUT, image};
+use super::{CHECK_TIMEOUT, image, links};
 use crate::blocking;
 use crate::engine::BootTime;
 use crate::engine::fence::call::FenceSaid;
@@ -20,13 +20,15 @@ use crate::engine::fence::secret::secrets_of;
 use crate::engine::output::quoted;
 use crate::host::clock::boot_now;
 use crate::host::fence_agent::{self, Keep};
+use crate::host::listeners::Listeners;
 use crate::host::netlink::nft::Nft;
-use crate::host::{secrets, users};
+use crate::host::{secrets, users, uuid};
 use crate::package::ProgramResource;
 use crate::package::kind::container::PODMAN;
 use crate::package::probe::ProbeOutcome::{self, Failed, Passed, Unknown};
-use crate::package::probe::ProbeTest;
+use crate::package::probe::{Listener, ProbeTest, Protocol};
 use crate::package::secret::variables;
+use crate::package::uuid::Search;
 
 /// A command is killed, with its children, before the probe is abandoned.
 const COMMAND_WITHIN: Duration = CHECK_TIMEOUT.saturating_sub(Duration::from_secs(1));
@@ -77,6 +79,11 @@ async fn exercise(test: &ProbeTest) -> ProbeOutcome {
             let _exclusive = VALIDATING.write().await;
             blocking::run("listeners", move || port(address)).await
         }
+        &ProbeTest::Listener(wanted) => {
+            let _exclusive = VALIDATING.write().await;
+            blocking::run("listeners", move || listener(wanted)).await
+        }
+        ProbeTest::Uuid(search) => return unique_uuid(search).await,
         ProbeTest::Filesystem(name) => {
             let name = name.clone();
             blocking::run("modules", move || filesystem(&name)).await
@@ -87,7 +94,7 @@ async fn exercise(test: &ProbeTest) -> ProbeOutcome {
         }
         ProbeTest::Examine(need) => {
             // These findings do not prove that a start would fail.
-            let found = super::examine_need(need).await.findings.into_iter().find(|finding| !finding.is_warning());
+            let found = super::examine_need(need).await.findings.into_iter().next();
             return found.map_or(Passed, |finding| Unknown(finding.what));
         }
         ProbeTest::Ipv6(device) => return ipv6(device),
@@ -160,27 +167,36 @@ fn server(host: &str, port: u16) -> ProbeOutcome {
 }
 
 fn port(address: SocketAddr) -> ProbeOutcome {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    let conflicts = |other: &SocketAddr| {
-        other.port() == address.port() && (other.ip().is_unspecified() || other.ip().to_canonical() == address.ip())
-    };
     // The check may deliberately go through a proxy that runs on every node, so a listener is no failure.
-    match tables.iter().flat_map(|table| table.lines()).filter_map(listener).find(conflicts) {
-        None => Passed,
-        Some(_) => Unknown(format!("another process listens on port {}, which the health check uses", address.port())),
+    if Listeners::read().conflict_with(Listener { protocol: Protocol::Tcp, address }) {
+        return Unknown(format!("another process listens on port {}, which the health check uses", address.port()));
     }
+    Passed
 }
 
-/// The address in a line of `/proc/net/tcp`, if the socket listens.
-fn listener(line: &str) -> Option<SocketAddr> {
-    let [_, local, _, "0A"] = line.split_whitespace().take(4).collect::<Vec<_>>()[..] else { return None };
-    let (address, port) = local.split_once(':')?;
-    // The kernel prints each 32-bit word in the host's byte order.
-    let words = hex::decode(address).ok()?;
-    let bytes: Vec<u8> = words.as_chunks().0.iter().flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()).collect();
-    let address =
-        <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from).or(<[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from));
-    Some(SocketAddr::new(address.ok()?, u16::from_str_radix(port, 16).ok()?))
+fn listener(wanted: Listener) -> ProbeOutcome {
+    if !Listeners::read().conflict_with(wanted) {
+        return Passed;
+    }
+    let (protocol, flag) = match wanted.protocol {
+        Protocol::Tcp => ("TCP", 't'),
+        Protocol::Udp => ("UDP", 'u'),
+    };
+    let port = wanted.address.port();
+    Failed(
+        format!("another process listens on {protocol} port {port}, which the service uses on its owner"),
+        format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"),
+    )
+}
+
+async fn unique_uuid(Search { uuid, devices }: &Search) -> ProbeOutcome {
+    match uuid::find(uuid, devices, COMMAND_WITHIN).await {
+        Ok(found) if found.len() > 1 => {
+            Unknown(format!("several devices have UUID {uuid} ({}), which can fail the next start", found.join(", ")))
+        }
+        Ok(_) => Passed,
+        Err(why) => Unknown(why),
+    }
 }
 
 async fn tool(program: &str, arguments: &[&str]) -> Option<(i32, String)> {
@@ -240,10 +256,11 @@ fn drbd_version(version: &str) -> ProbeOutcome {
 async fn validate(program: &ProgramResource, exclusive: &[String]) -> ProbeOutcome {
     let needs_owner = |name: &String| Unknown(format!("'validate' needs {name}, which only the owner has"));
     // The command might otherwise create files below a mount point.
-    let is_named =
-        |name: &&String| program.command.iter().chain(&program.working_directory).any(|it| mentions(it, name));
-    if let Some(name) = exclusive.iter().find(is_named) {
-        return needs_owner(name);
+    let words = || program.command.iter().chain(&program.working_directory);
+    let paths = words().flat_map(|word| links::paths_in(word)).collect();
+    let named = exclusive.iter().find(|name| words().any(|word| mentions(word, name))).cloned();
+    if let Some(name) = named.or(links::mount_of(paths, exclusive.to_vec()).await) {
+        return needs_owner(&name);
     }
     let _shared = VALIDATING.read().await;
     let why = match execute(program).await {
@@ -253,8 +270,9 @@ async fn validate(program: &ProgramResource, exclusive: &[String]) -> ProbeOutco
         Err(why) => why,
     };
     let what = format!("'validate' fails: {}", quoted(&why));
-    match exclusive.iter().find(|name| is_missing(&why, name)) {
-        Some(name) => needs_owner(name),
+    let missing = exclusive.iter().find(|name| is_missing(&why, name)).cloned();
+    match missing.or(links::mount_of(links::paths_in(&why).collect(), exclusive.to_vec()).await) {
+        Some(name) => needs_owner(&name),
         None => failed(what, "correct the service's configuration on that node"),
     }
 }

@@ -13,7 +13,8 @@ use crate::package::kind::{Hook, NodeRole};
 
 const DIFFERS: &str = "notify scripts became hooks, whose guarantee is `none`: after a failure, the new owner's can \
      run before the old owner's. A switchover waits up to 20 s for them. The first owner skips BACKUP, and a standby \
-     repeats it when its agent restarts. Replace scripts that only send alerts with a [[notify]] target";
+     repeats it when its agent restarts. `pkgctl doctor` fails until the nodes have fence devices. If the scripts only log \
+     or send alerts, replace `unfenced = true` with `harmless = true`, or replace them with a [[notify]] target";
 const UNKNOWN_NODE: &str = "the notify scripts are specific to each machine, but a node has no file: import again with \
      every machine's file, or correct `hooks`";
 

@@ -25,8 +25,7 @@ pub(super) const HARMLESS: Field = Field::new(
     "true or false",
     "`false`",
     "instead of `unfenced`: the [hooks](#hooks) start nothing that must run on only one node",
-)
-.live();
+);
 
 const DESTINATIONS_MAX: usize = 64;
 
@@ -99,7 +98,7 @@ impl Spec for WithOptions {
     }
 
     fn guarantee(&self, below: Option<Guarantee>) -> Guarantee {
-        self.inner.spec().guarantee(below)
+        if self.options.harmless { Guarantee::Harmless } else { self.inner.spec().guarantee(below) }
     }
 
     fn needs(&self) -> Vec<(&'static str, Thing)> {

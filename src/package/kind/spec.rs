@@ -78,6 +78,8 @@ pub enum Guarantee {
     Steering,
     /// None is needed: a read-only network mount cannot change the data.
     ReadOnly,
+    /// None is needed: the operator has declared that the hooks start nothing that must run on only one node.
+    Harmless,
 }
 
 impl Guarantee {
@@ -90,6 +92,7 @@ impl Guarantee {
             Guarantee::Nothing => "none",
             Guarantee::Steering => "steering",
             Guarantee::ReadOnly => "read_only",
+            Guarantee::Harmless => "harmless",
         }
     }
 }

@@ -1,0 +1,114 @@
+//! Lists the sockets on which this host accepts clients, and finds the ones that belong to given processes.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+
+use nix::unistd::Pid;
+
+use crate::package::probe::{Listener, Protocol};
+
+/// The states in `/proc/net` of a listening TCP socket and of an unconnected UDP socket.
+const LISTEN: &str = "0A";
+const UNCONNECTED: &str = "07";
+/// A server opens its ports early, in one of its first processes. The limits bound the cost for a busy one.
+const PROCESSES_MAX: usize = 32;
+const DESCRIPTORS_MAX: usize = 256;
+
+/// The host's listeners, each with the inode of its socket.
+pub(crate) struct Listeners(Vec<(Listener, u64)>);
+
+impl Listeners {
+    pub(crate) fn read() -> Self {
+        let mut all = Vec::new();
+        for (table, protocol) in
+            [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
+        {
+            let Ok(file) = File::open(format!("/proc/net/{table}")) else { continue };
+            for line in BufReader::new(file).lines().map_while(Result::ok).skip(1) {
+                match parse(&line, protocol) {
+                    Some(socket) => all.push(socket),
+                    // The kernel lists the listeners first, and there can be many connections.
+                    None if protocol == Protocol::Tcp => break,
+                    None => {}
+                }
+            }
+        }
+        Self(all)
+    }
+
+    pub(crate) fn conflict_with(&self, wanted: Listener) -> bool {
+        self.0.iter().any(|(other, _)| other.conflicts_with(wanted))
+    }
+
+    /// The fixed ports of these processes. One that they share with another process evidently causes no conflict.
+    pub(crate) fn owned_by(&self, processes: &BTreeSet<Pid>) -> BTreeSet<Listener> {
+        let inodes: BTreeSet<u64> = processes.iter().take(PROCESSES_MAX).flat_map(|pid| sockets(*pid)).collect();
+        let (own, others): (Vec<_>, Vec<_>) = self.0.iter().copied().partition(|(_, inode)| inodes.contains(inode));
+        if own.is_empty() {
+            return BTreeSet::new();
+        }
+        let others = Self(others);
+        let ephemeral = ephemeral_ports();
+        let own = own.into_iter().map(|(listener, _)| listener);
+        own.filter(|own| !ephemeral.contains(&own.address.port()) && !others.conflict_with(*own)).collect()
+    }
+}
+
+fn sockets(pid: Pid) -> impl Iterator<Item = u64> {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    descriptors.take(DESCRIPTORS_MAX).filter_map(|descriptor| {
+        let target = fs::read_link(descriptor.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+    })
+}
+
+/// The ports from which the kernel chooses when a program asks for any.
+fn ephemeral_ports() -> RangeInclusive<u16> {
+    let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let mut bounds = text.split_whitespace().filter_map(|word| word.parse().ok());
+    bounds.next().unwrap_or(32768)..=bounds.next().unwrap_or(60999)
+}
+
+fn parse(line: &str, protocol: Protocol) -> Option<(Listener, u64)> {
+    let [_, local, _, state, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let wanted = match protocol {
+        Protocol::Tcp => LISTEN,
+        Protocol::Udp => UNCONNECTED,
+    };
+    let (address, port) = local.split_once(':').filter(|_| state == wanted)?;
+    // The kernel prints each 32-bit word in the host's byte order.
+    let words = hex::decode(address).ok()?;
+    let bytes: Vec<u8> = words.as_chunks().0.iter().flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()).collect();
+    let address =
+        <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from).or(<[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from));
+    let address = SocketAddr::new(address.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some((Listener { protocol, address }, inode.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn only_fixed_ports_are_attributed_to_a_process() {
+        let any = TcpListener::bind("127.0.0.1:0").unwrap();
+        let fixed = (20_000..30_000).find_map(|port| UdpSocket::bind(("127.0.0.1", port)).ok()).unwrap();
+        let any = Listener { protocol: Protocol::Tcp, address: any.local_addr().unwrap() };
+        let udp = Listener { protocol: Protocol::Udp, address: fixed.local_addr().unwrap() };
+        // The test process may have more descriptors than are searched.
+        let mut holder = std::process::Command::new("sleep");
+        let mut holder = holder.arg("60").stdin(std::os::fd::OwnedFd::from(fixed)).spawn().unwrap();
+        let listeners = Listeners::read();
+        let owned = listeners.owned_by(&[Pid::from_raw(holder.id().cast_signed()), Pid::this()].into());
+        holder.kill().unwrap();
+        holder.wait().unwrap();
+        assert!(listeners.conflict_with(any) && !owned.contains(&any) && owned.contains(&udp), "{owned:?}");
+    }
+}
