@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::CopyId;
+use super::{CopyId, Orders};
 use crate::engine::{LogIndex, Token};
 
 /// The current state of a copy.
@@ -75,6 +75,11 @@ impl Content {
     /// The id of the copy, if it has one.
     pub fn id(self) -> Option<CopyId> {
         if let Self::Data { id, .. } = self { id } else { None }
+    }
+
+    /// Whether it is a copy of the package's dataset.
+    pub(crate) fn belongs_to(self, orders: &Orders) -> bool {
+        matches!(self, Self::Data { dataset, .. } if orders.dataset == Some(dataset))
     }
 }
 

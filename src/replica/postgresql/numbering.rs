@@ -59,7 +59,7 @@ impl Postgresql {
 
     /// Has the timeline of a stopped primary recorded, because it may have been promoted by hand.
     pub(super) fn report_stopped_timeline(&self, orders: &Orders, content: Content) {
-        let is_ours = matches!(content, Content::Data { dataset, .. } if orders.dataset == Some(dataset));
+        let is_ours = content.belongs_to(orders);
         if is_ours
             && self.server.is_none()
             && Control::read(&self.site.directory.data).is_ok_and(|it| it.state.is_primary())

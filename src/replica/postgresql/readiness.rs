@@ -106,13 +106,16 @@ pub(super) async fn find_running_defect(site: &Installation) -> Result<Option<De
 }
 
 async fn round(site: Installation, mut link: Option<Link>, mut databases: Databases) -> Result<Findings> {
-    if let Some(link) = &mut link {
-        // As above, a full disk is reported instead.
-        let _ = relations::verify(&site, link).await;
-    }
-    if find_running_defect(&site).await?.is_some() {
+    let mut find = async || {
+        if let Some(link) = &mut link {
+            // As above, a full disk is reported instead.
+            let _ = relations::verify(&site, link).await;
+        }
+        find_running_defect(&site).await
+    };
+    if find().await?.is_some() {
         sleep(DEFECT_LASTS).await;
-        if let Some(defect) = find_running_defect(&site).await? {
+        if let Some(defect) = find().await? {
             return Ok(Findings { defect: Some(defect), ..Findings::default() });
         }
     }

@@ -93,7 +93,7 @@ impl Postgresql {
     ) -> Result<()> {
         self.shut_down(RECEIVERS_GRACE).await?;
         let data = self.site.directory.data.clone();
-        let is_ours = matches!(content, Content::Data { dataset, .. } if orders.dataset == Some(dataset));
+        let is_ours = content.belongs_to(orders);
         // The copy may have been used by hand since the rebuild was permitted.
         let mut verdict = if is_ours { self.judge(&probe.history()).await? } else { Verdict::NoCommits };
         if verdict == Verdict::Outside && !rebuild.replace {

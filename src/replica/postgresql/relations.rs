@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use tokio::task::spawn_blocking;
 
+use super::config::literal;
 use super::directory::{Directory, names, remove, replace};
 use super::installation::Installation;
 use super::locations;
@@ -111,11 +112,14 @@ async fn still_in_catalog(data: &Path, link: &mut Link, path: &str, files: &BTre
         _ => return Ok(BTreeSet::new()),
     };
     let numbers: Vec<String> = files.iter().map(u32::to_string).collect();
-    // A replica has no files for unlogged tables, and an extension's access method may use none.
+    // A replica has no files for unlogged tables, and an extension's access method may use none. The lookup finds some system
+    // catalogs under any tablespace, so the path is compared too.
     let select = format!(
         "SELECT string_agg(file::text, ' ') FROM unnest('{{{}}}'::oid[]) file
-        JOIN pg_class ON pg_class.oid = pg_filenode_relation({tablespace}, file) WHERE relpersistence = 'p' AND relam < 16384",
-        numbers.join(",")
+        JOIN pg_class ON pg_class.oid = pg_filenode_relation({tablespace}, file)
+        WHERE relpersistence = 'p' AND relam < 16384 AND pg_relation_filepath(pg_class.oid) = E{} || '/' || file",
+        numbers.join(","),
+        literal(path)
     );
     let listed = link.to_database(&name).execute(&select, QUICK).await?;
     // The number may have been reused since the directory was read.

@@ -108,12 +108,15 @@ fn listed_file(pair: &Pair, node: &str, table: &str) -> String {
 
 fn dropped_data_is_no_damage(pair: &Pair) {
     pair.sql("n1", "CREATE DATABASE shop TABLESPACE space").unwrap();
+    pair.sql("n1", "CREATE DATABASE moved").unwrap();
     pair.sql("n1", "CREATE TABLE dropped AS SELECT 1; CREATE TABLE truncated TABLESPACE space AS SELECT 1").unwrap();
     pair.until_sql("n2", "TABLE truncated", "1");
     for node in &NODES[..2] {
         listed_file(pair, node, "truncated");
     }
     pair.sql("n1", "DROP DATABASE shop WITH (FORCE)").unwrap();
+    // The database cannot move while pkgctl tests a connection to it.
+    pair.bench.until("the database is moved", || pair.sql("n1", "ALTER DATABASE moved SET TABLESPACE space").is_ok());
     pair.sql("n1", "DROP TABLE dropped; TRUNCATE truncated; CHECKPOINT").unwrap();
     pair.sql("n1", "CREATE TABLE orders TABLESPACE space AS SELECT 1; CHECKPOINT").unwrap();
     pair.until_sql("n2", "TABLE orders", "1");
@@ -122,6 +125,8 @@ fn dropped_data_is_no_damage(pair: &Pair) {
         pair.shell(node, "test ! -e main/pgsql_tmp.lost");
     }
     pair.is_whole_with("n1");
+    pair.sql("n1", "DROP DATABASE moved WITH (FORCE)").unwrap();
+    pair.until_sql("n2", "SELECT count(*) FROM pg_database WHERE datname = 'moved'", "0");
 }
 
 fn a_replica_that_has_lost_files_is_not_promoted(pair: &Pair) {
