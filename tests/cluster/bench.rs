@@ -349,20 +349,24 @@ impl Bench {
     }
 
     pub fn signal_role(&self, node: &str, role: &str, signal: Signal) -> Moment {
+        self.send_to_role(node, role, signal);
+        Moment::now()
+    }
+
+    fn send_to_role(&self, node: &str, role: &str, signal: Signal) -> Vec<NodeProcess> {
         let processes = self.lab.processes(node).unwrap();
-        let of_role: Vec<_> = processes.iter().filter(|p| p.argv.iter().any(|word| word == role)).collect();
-        assert!(!of_role.is_empty(), "no {role} on {node}: {processes:?}");
-        for process in of_role {
+        let (of_role, others): (Vec<_>, Vec<_>) =
+            processes.into_iter().partition(|p| p.argv.iter().any(|word| word == role));
+        assert!(!of_role.is_empty(), "no {role} on {node}: {others:?}");
+        for process in &of_role {
             process.send(signal).unwrap();
         }
-        Moment::now()
+        of_role
     }
 
     /// Sends SIGTERM to the agent or the keeper, and waits for its exit. Until then, it could answer in place of its successor.
     pub fn terminate_role(&self, node: &str, role: &str) {
-        let mut processes = self.lab.processes(node).unwrap();
-        processes.retain(|p| p.argv.iter().any(|word| word == role));
-        self.signal_role(node, role, Signal::SIGTERM);
+        let processes = self.send_to_role(node, role, Signal::SIGTERM);
         self.until(&format!("the {role} on {node} has exited"), || processes.iter().all(|p| p.again().is_none()));
     }
 
