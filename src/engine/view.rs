@@ -167,7 +167,11 @@ pub struct NodeView {
 pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
     let other = super::steering::unconfirmed(entry).or(state.service_problems.flapping(&entry.definition.name));
     let other = other.or(reported_by_owner(entry)).map(str::to_owned);
-    unreached(state, entry, owner.node).or(other).or_else(|| state.failed_role(entry, owner.node))
+    let failed_hook = || {
+        let why = state.failed_role(entry, owner.node)?;
+        Some(format!("{why}; retry with `pkgctl restart {}`", entry.definition.name))
+    };
+    unreached(state, entry, owner.node).or(other).or_else(failed_hook)
 }
 
 /// The status of a package; `None` if it does not exist.

@@ -95,7 +95,11 @@ pub(crate) async fn stop_without_lease<H: Host>(
     // Many stop commands fail if the service is already stopped. A generic error of `status` does not prove that.
     let is_stopped = stopped.is_ok() || {
         let probed = call(host, target, verbs, Verb::Probe, target.resource.stop_timeout).await;
-        probed.is_ok_and(|(_, ran)| verbs.is_gone(ran.code) || (verbs.is_down(ran.code) && instance.may_have_crashed()))
+        probed.is_ok_and(|(_, Ran { code, .. })| {
+            // After a reboot, nothing can be running from the package's filesystems.
+            let is_unmounted = instance.evidence.has_rebooted && verbs.lacks_files(code);
+            verbs.is_gone(code) || (verbs.is_down(code) && instance.may_have_crashed()) || is_unmounted
+        })
     };
     host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     if is_stopped { Ok(()) } else { stopped.map(drop) }
