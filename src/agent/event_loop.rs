@@ -90,6 +90,8 @@ pub(super) enum AgentEvent {
         token: Token,
         finding: Finding,
     },
+    /// systemd has answered a query about a resource's unit.
+    Unit(super::unit_events::UnitEvent),
     /// A containment inspection has ended.
     Inspected {
         result: Result<Inspection, String>,
@@ -333,6 +335,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Settled { part, action, settled } => self.settled(&part, action, settled),
             AgentEvent::Waits { part, resource, token, why } => self.waits(&part, resource, token, why),
             AgentEvent::Opened { part, resource, token, settled } => self.opened(&part, resource, token, settled),
+            AgentEvent::Unit(event) => self.unit_event(event),
             AgentEvent::Checked { part, resource, token, finding } => self.checked(&part, resource, token, finding),
             AgentEvent::Inspected { result, as_of } => self.inspected(result, as_of),
             AgentEvent::Log { answers } => self.last_proposal_failed = !answers,

@@ -75,6 +75,7 @@ mod steering;
 mod takeover;
 mod tuning;
 mod two_node;
+mod unit_events;
 mod units;
 mod versions;
 mod view;

@@ -8,7 +8,7 @@ use openraft::AsyncRuntime;
 use super::event_loop::{AgentEvent, EventLoop, PROPOSAL_WITHIN};
 use super::parts::Part;
 use super::platform::Platform;
-use super::{check, devices, spawn};
+use super::{check, devices, spawn, unit_events};
 use crate::engine::command::{Command, ReleaseOutcome};
 use crate::engine::everywhere::LocalReport;
 use crate::engine::marker::forced_stop;
@@ -42,7 +42,7 @@ pub(super) struct Runner {
     /// The inputs from which the current duty was derived.
     pub(super) grounds: Option<Grounds>,
     /// The supervisor received input since it was last polled.
-    needs_poll: bool,
+    pub(super) needs_poll: bool,
     /// Number of the newest action; outcomes of older ones are stale.
     action: u64,
     /// The token of the latest ownership, and when this node learned of it.
@@ -267,6 +267,7 @@ impl<P: Platform> EventLoop<P> {
                         let resource = resource.name.clone();
                         let _ = back.try_send(AgentEvent::Waits { part: part.clone(), resource, token, why });
                     };
+                    let resource = unit_events::with_unit_timeout(&keeper_host, &back, &part, &resource, token).await;
                     let target = target(resource.clone(), token, session);
                     match resource.kind.hold().replicated() {
                         Some(service) => keeper_host.start_replica(&consensus, &target, service, report_wait).await,
@@ -343,6 +344,9 @@ impl<P: Platform> EventLoop<P> {
         let knows_commands = self.keeper.as_ref().is_some_and(|keeper| keeper.version >= RUNS_COMMANDS);
         let consensus = self.consensus.clone();
         let is_awaited = self.runners.get(&part).is_some_and(|one| one.supervisor.awaits_check(&target.resource.name));
+        if target.resource.kind.hold().unit().is_some() {
+            return self.check_unit(part, target, is_awaited, knows_commands);
+        }
         spawn::<P>(async move {
             let steering = target.resource.kind.spec().steering();
             let finding = match steering {
@@ -388,7 +392,7 @@ impl<P: Platform> EventLoop<P> {
     }
 
     /// Logs a failure unless it repeats the previous one, since retries can fail the same way for a long time.
-    fn log_once(&mut self, part: &Part, why: &str) {
+    pub(super) fn log_once(&mut self, part: &Part, why: &str) {
         let news = |runner: &&mut Runner| runner.trouble.as_deref() != Some(why);
         let Some(runner) = self.runners.get_mut(part).filter(news) else { return };
         runner.trouble = Some(why.to_owned());
@@ -442,6 +446,9 @@ impl<P: Platform> EventLoop<P> {
 
     pub(super) fn exited(&mut self, place: &Place, exit: Exit, left_others: bool) {
         let ended = Ended { how: exit.to_string(), is_well: exit == Exit::Code(0), left_others };
+        if self.defer_unit_exit(place, &ended) {
+            return;
+        }
         let input = Input::Exited { resource: place.resource.clone(), token: place.token, ended };
         self.send_input(&Part::of(place), input);
     }

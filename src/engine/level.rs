@@ -112,7 +112,7 @@ const KINDS: [(&str, Level); 15] = [
 
 /// The level that a resource requires.
 fn resource_level(resource: &Resource) -> Level {
-    if resource.kind.options().is_some() {
+    if resource.kind.options().is_some() || resource.kind.hold().timer().is_some() {
         return Level::FIFTH;
     }
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
@@ -286,6 +286,14 @@ mod tests {
         ] {
             let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\n{resource}");
             assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), Level::FOURTH, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_timer_requires_level_five() {
+        for (unit, level) in [("a.service", Level::SECOND), ("a.timer", Level::FIFTH)] {
+            let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\nkind = 'systemd'\nunit = '{unit}'");
+            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), level);
         }
     }
 

@@ -238,11 +238,21 @@ fn owned(state: &State, entry: &PackageEntry, owner: &Ownership) -> Condition {
             let reason = match (unserved(state, entry, owner), name) {
                 (None, _) if maintenance_note.is_some() => maintenance_note.unwrap_or_default(),
                 (Some(why), Some(name)) => format!("{name} cannot serve clients: {why}"),
-                (Some(_) | None, _) => owner.why.to_string(),
+                (Some(_) | None, _) => stopped_unit(entry).unwrap_or_else(|| owner.why.to_string()),
             };
             (StateWord::Running, since, reason)
         }
     }
+}
+
+/// Describes a unit that is down while its package counts as running, as during a package upgrade.
+fn stopped_unit(entry: &PackageEntry) -> Option<String> {
+    let is_unit = |report: &ResourceReport| {
+        entry.definition.resources.iter().any(|one| one.name == report.name && one.kind.hold().unit().is_some())
+    };
+    let mut reports = entry.report.as_ref()?.resources.iter();
+    let down = reports.find(|one| one.state == ResourceState::Down && !one.detail.is_empty() && is_unit(one))?;
+    Some(format!("{}: {}", down.name, down.detail))
 }
 
 fn in_maintenance(word: &Directive) -> String {

@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use super::Place;
 use super::instance::{Instance, Observation};
 use crate::engine::containment::Hazard;
-use crate::package::{NodeName, PackageName, Resource};
+use crate::engine::supervisor::UnitActivity;
+use crate::package::{Millis, NodeName, PackageName, Resource};
 
 /// Inspects processes and units.
 pub trait Inspector: Send + Sync {
@@ -23,6 +24,15 @@ pub trait Inspector: Send + Sync {
 
     /// Whether a unit's last run ended with a signal, as it does when the lease is lost.
     fn was_killed<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, bool>;
+
+    /// What systemd is doing with a unit; none if it does not answer.
+    fn unit_activity<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<UnitActivity>>;
+
+    /// The same for a unit whose leash has closed. Unless a package manager is working, it is simply stopped.
+    fn unit_activity_after_exit<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<UnitActivity>>;
+
+    /// A unit's own start timeout, unless it is infinite or unknown.
+    fn unit_start_timeout<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<Millis>>;
 
     /// Inspects the given instances, and searches the host for copies of the given resources.
     fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>>;

@@ -21,6 +21,9 @@ pub(crate) fn context<H: Host>(host: &H, target: &Target) -> ProgramSpec {
 /// Runs the reload command within the resource's `start_timeout`. Returns what was done, or why it failed.
 pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>) -> Result<String, String> {
     let hold = target.resource.kind.hold();
+    if hold.timer().is_some() {
+        return Ok("a timer has nothing to reload".to_owned());
+    }
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     let command = match (hold, signal) {
         (Hold::Unit(_), Some(libc::SIGKILL)) => {

@@ -91,7 +91,7 @@ fn new_and_offline_checks_need_no_cluster() {
         ("new web --unit other", "already exists"),
         ("new x --ip 10.0.0.100", "prefix length"),
         ("new x --ip 10.0.0.100/32", "--device"),
-        ("new x --unit a.timer", "not a service"),
+        ("new x --unit a.socket", "not a service"),
         ("new x --template drbd", "exactly two nodes"),
         ("new x -- no-such-program", "in PATH"),
     ] {

@@ -47,7 +47,9 @@ pub(super) struct Health {
     /// The last check found the resource not running. For a provider: the traffic was not redirected to this node.
     pub(super) is_gone: bool,
     /// The time by which the first check must pass.
-    first_check_deadline: Option<VoterTime>,
+    pub(super) first_check_deadline: Option<VoterTime>,
+    /// How often a further start has moved that deadline.
+    pub(super) extensions: u8,
     /// The failure threshold was reached, and the resource must be restarted.
     pub(super) is_unhealthy: bool,
     /// Set if failed checks require a stop: the time of the first failure.
@@ -60,6 +62,15 @@ impl Health {
     /// Starts waiting for the first successful check, which completes the start.
     pub(super) fn await_first_check(&mut self, until: VoterTime) {
         *self = Self { first_check_deadline: Some(until), ..Self::default() };
+    }
+
+    /// Like [`Self::await_first_check`], but the result of the check in progress still counts.
+    pub(super) fn await_first_check_again(&mut self, until: VoterTime) {
+        *self = Self { first_check_deadline: Some(until), in_flight: self.in_flight, ..Self::default() };
+    }
+
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.in_flight
     }
 
     /// Stops waiting for the first check, because the resource is being stopped.
@@ -110,7 +121,7 @@ impl Slot {
     pub(super) fn first_check_failure(&self, now: VoterTime) -> Option<String> {
         self.health.first_check_deadline.filter(|until| *until <= now)?;
         let last_error = self.health.last_error.as_deref().unwrap_or("no health check has completed");
-        Some(format!("it was not healthy within {}: {last_error}", self.resource.start_timeout))
+        Some(format!("it was not healthy within {}: {last_error}", self.start_timeout()))
     }
 
     /// Ends the wait for a provider, which another node could not reach either. Returns the note to report.
@@ -129,6 +140,9 @@ impl Slot {
 
     /// The detail to report, including any pending health problem.
     pub(super) fn shown(&self) -> String {
+        if let Some(detail) = self.external.detail() {
+            return detail;
+        }
         match &self.health.last_error {
             Some(last_error) if self.resource.uses_provider() => last_error.clone(),
             Some(last_error) if self.health.awaits_first_check() => {
@@ -156,6 +170,7 @@ impl Work {
     pub(super) fn stop_unhealthy(&mut self) -> Option<Action> {
         let slot = self.slots.iter_mut().find(|slot| slot.health.is_unhealthy)?;
         slot.state = ResourceState::Stopping;
+        slot.end_external_control();
         Some(Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session })
     }
 }

@@ -17,6 +17,12 @@ impl Work {
     pub(super) fn update_manual_control(&mut self) {
         for slot in &mut self.slots {
             let is_unit = matches!(slot.resource.kind.hold(), Hold::Unit(_));
+            if slot.state != ResourceState::Starting && slot.external.awaits_upgrade() {
+                slot.end_external_control();
+            }
+            if slot.external.awaits_upgrade() {
+                continue;
+            }
             if !self.hands_off {
                 if std::mem::take(&mut slot.is_manual) && slot.state == ResourceState::Starting {
                     (slot.opening, slot.health) = (None, Health::default());
@@ -34,6 +40,6 @@ impl Work {
 impl Slot {
     /// Time from an [`super::Action::Open`] to the first successful health check.
     pub(super) fn open_timeout(&self) -> Duration {
-        if self.is_manual { MANUAL_START_WITHIN } else { self.resource.start_timeout.duration() }
+        if self.is_manual { MANUAL_START_WITHIN } else { self.start_timeout().duration() }
     }
 }

@@ -21,6 +21,7 @@
 
 mod duty;
 mod exit;
+mod external;
 mod health;
 mod manual;
 mod progress;
@@ -30,6 +31,7 @@ mod transitions;
 mod update;
 
 pub(crate) use self::duty::why_stopped;
+pub(crate) use self::external::{UnitActivity, UnitCheck};
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;
 pub use health::Finding;
@@ -38,6 +40,7 @@ pub use transitions::{Course, Turn};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use self::external::External;
 use self::health::Health;
 use self::restarts::Restarts;
 use self::update::Update;
@@ -228,8 +231,9 @@ struct Slot {
     /// The storage was lost while the session may be live. Parts of it may remain, so it still requires a stop.
     lost: Option<Lost>,
     health: Health,
-    /// The operator starts and stops it until maintenance ends.
+    /// Somebody else starts and stops it, until maintenance or a package upgrade ends.
     is_manual: bool,
+    external: External,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -457,6 +461,7 @@ impl Slot {
             lost: None,
             health: Health::default(),
             is_manual: false,
+            external: External::default(),
         }
     }
 
@@ -485,7 +490,10 @@ impl Slot {
 
     /// Whether the resource needs a start that is not yet in progress.
     fn is_to_be_started(&self) -> bool {
-        !self.is_up() && self.opening.is_none() && !self.health.awaits_first_check()
+        !self.is_up()
+            && self.opening.is_none()
+            && !self.health.awaits_first_check()
+            && !self.external.has_pending_exit()
     }
 
     /// Whether any part of the resource may be active, so that it requires a stop.

@@ -140,7 +140,7 @@ impl Supervisor {
     pub(super) fn end_overdue(&mut self, now: VoterTime) {
         let Some(work) = &self.work else { return };
         let why = |slot: &Slot| {
-            let late = format!("it was not up within {}", slot.resource.start_timeout);
+            let late = format!("it was not up within {}", slot.start_timeout());
             match slot.resource.kind.hold().starting() {
                 Some(what) => format!("{late}: {what}"),
                 None => late,
@@ -202,7 +202,7 @@ impl Supervisor {
     }
 
     /// Whether the result of this resource's start is still pending.
-    fn is_starting(&self, name: &ResourceName) -> bool {
+    pub(super) fn is_starting(&self, name: &ResourceName) -> bool {
         match &self.busy {
             Some(Busy::Starting { name: starting, .. }) => starting == name,
             Some(Busy::Stopping(_) | Busy::Releasing) | None => false,
@@ -223,6 +223,7 @@ impl Supervisor {
         let remedy = ended.remedy(soon).filter(|_| is_program).map(|remedy| format!("; {remedy}")).unwrap_or_default();
         slot.state = ResourceState::Down;
         slot.health = Health::default();
+        slot.end_external_control();
         slot.detail = format!("terminated unexpectedly with {ended}");
         if !keep || work.release_outcome.is_some() {
             return;
@@ -306,6 +307,9 @@ impl Supervisor {
 impl Work {
     fn set(&mut self, name: &ResourceName, state: ResourceState, detail: String) {
         if let Some(slot) = self.slots.iter_mut().find(|s| s.resource.name == *name) {
+            if state != ResourceState::Starting {
+                slot.end_external_control();
+            }
             slot.state = state;
             slot.detail = detail;
             slot.opening = None;
@@ -487,6 +491,7 @@ impl Work {
                 return None;
             }
             slot.state = ResourceState::Starting;
+            slot.prepare_start();
             let resource = slot.resource.clone();
             self.cancel_stop(reports);
             return Some(Action::Start { resource, token: self.token, session: self.session });
@@ -554,6 +559,7 @@ impl Work {
     pub(super) fn stop_at(&mut self, index: usize) -> Action {
         let slot = &mut self.slots[index];
         slot.health.cancel_first_check();
+        slot.end_external_control();
         slot.state = ResourceState::Stopping;
         slot.opening = None;
         Action::Stop { resource: slot.resource.clone(), token: self.token, session: self.session }

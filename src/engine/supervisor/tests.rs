@@ -168,6 +168,7 @@ impl Bench {
 }
 
 mod everywhere;
+mod external;
 mod health;
 mod maintenance;
 mod random_inputs;

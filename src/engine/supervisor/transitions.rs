@@ -75,6 +75,11 @@ impl Course {
         }
     }
 
+    /// Prevents the resource's next transition from being recorded as a failure.
+    pub(crate) fn expect_stop(&mut self, name: &ResourceName, now: VoterTime) {
+        self.seen.insert(name.clone(), (ResourceState::Stopping, now));
+    }
+
     /// The transitions that have not been reported yet.
     pub fn turns(&self) -> &[Turn] {
         &self.turns

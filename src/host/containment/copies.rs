@@ -38,7 +38,10 @@ pub(super) async fn in_systemd(
         return Ok(vec![hazard(listed, HazardClass::Duplicate, message)]);
     }
     let (class, messages) = match listed.resource.kind.hold().unit() {
-        Some(_) => (HazardClass::Warning, services.drift(&unit).await?),
+        Some(_) => {
+            let must_follow_owner = listed.resource.on.is_owner() && !listed.resource.is_unfenced();
+            (HazardClass::Warning, services.drift(&unit, must_follow_owner).await?)
+        }
         // The unit of an init script is not bound to the lease, so any client of its socket would start a second copy.
         None if listed.resource.on.is_owner() => {
             (HazardClass::Duplicate, Vec::from_iter(services.activation(&unit).await?))

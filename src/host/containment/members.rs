@@ -6,7 +6,7 @@ use nix::unistd::Pid;
 
 use super::table::{LEASH_INIT, Table, fingerprint};
 use crate::host::procfs;
-use crate::host::units::bond::Binding;
+use crate::host::units::bond::{self, Binding};
 use crate::host::units::cgroup;
 use crate::host::units::tag::Tag;
 use crate::package::kind::Hold;
@@ -28,7 +28,7 @@ impl Members {
         let leash = main.and_then(|main| table.leash(main));
         let is_leash_open = leash.is_some();
         let contained = match hold.unit() {
-            Some(unit) => in_unit(table, unit),
+            Some(unit) => in_unit(table, &bond::service_of(unit)),
             None => in_leash(table, leash.unwrap_or_default(), main, hold),
         };
         let mut related = table.marked(&instance.place.package, &instance.node, &instance.resource);
@@ -49,12 +49,14 @@ impl Members {
             let name = &table.stat(*pid)?.name;
             Launch::parse(Launch::programs().find(|program| program == name)?, &procfs::arguments(*pid))
         };
+        // A timer has no processes between two runs, and the commands of its job are no sign of a copy on a standby.
+        let is_timer = instance.resource.kind.hold().timer().is_some();
         Observation {
             is_leash_open: self.is_leash_open,
-            has_processes: self.is_up.then_some(!self.contained.is_empty()),
+            has_processes: self.is_up.then_some(is_timer || !self.contained.is_empty()),
             launches: self.contained.iter().filter(|_| self.is_up).filter_map(launch).collect(),
             processes: table.roots(&self.escaped).map(|(_, stat)| stat.name.escape_debug().to_string()).collect(),
-            fingerprints: self.fingerprints(table, instance),
+            fingerprints: if is_timer { BTreeSet::new() } else { self.fingerprints(table, instance) },
             ..Observation::default()
         }
     }

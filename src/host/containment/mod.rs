@@ -46,6 +46,8 @@ use super::process::signal_all;
 use super::procfs;
 use super::units::{Services, sessions};
 use crate::blocking;
+use crate::engine::supervisor::UnitActivity;
+use crate::package::Millis;
 use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use crate::resource::instance::{Instance, Observation, service_unit};
 
@@ -183,6 +185,18 @@ impl Inspector for HostInspector {
 
     fn was_killed<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(async move { query_systemd(self.services.was_killed(unit)).await == Some(true) })
+    }
+
+    fn unit_activity<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<UnitActivity>> {
+        Box::pin(query_systemd(self.services.activity(unit)))
+    }
+
+    fn unit_activity_after_exit<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<UnitActivity>> {
+        Box::pin(query_systemd(self.services.activity_after_exit(unit)))
+    }
+
+    fn unit_start_timeout<'a>(&'a self, unit: &'a str) -> BoxFuture<'a, Option<Millis>> {
+        Box::pin(async move { query_systemd(self.services.start_timeout(unit)).await.flatten() })
     }
 
     fn inspect(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> BoxFuture<'_, Result<Inspection, String>> {

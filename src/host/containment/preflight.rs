@@ -6,7 +6,7 @@ use crate::package::kind::Hold;
 use crate::package::{Advice, Examination, Finding, Package, Resource};
 use crate::resource::launch::{Launch, daemon_problem};
 
-/// The escapes, and the stop timeouts that the package's units advise.
+/// The escapes, and the timeouts that the package's units advise.
 pub(in crate::host) async fn examine(package: &Package) -> Examination {
     let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
     let mut all = Examination::default();
@@ -20,11 +20,20 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
             // An unresponsive systemd is already reported by the check for the unit's existence.
             let Some(found) = query_systemd(inspect::preflight(unit, &units)).await else { break };
             all.findings.extend(refusal(resource, "unit", found.escape));
-            all.advice.push(Advice {
+            all.findings.extend(found.unsuitable.map(|(what, remedy)| Finding {
                 resource: resource.name.clone(),
-                key: "stop_timeout".into(),
-                time: found.stop_timeout,
-            });
+                key: "unit".to_owned(),
+                what,
+                remedy,
+                wrong: true,
+                prevents_start: true,
+            }));
+            for (what, remedy) in found.triggers.iter().filter(|_| resource.on.is_owner() && !resource.is_unfenced()) {
+                all.findings.push(Finding::warning(resource.name.clone(), "unit", what, remedy));
+            }
+            for (key, time) in [("start_timeout", found.start_timeout), ("stop_timeout", found.stop_timeout)] {
+                all.advice.extend(time.map(|time| Advice { resource: resource.name.clone(), key: key.into(), time }));
+            }
         }
     }
     all

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use super::bond::{self, Binding};
+use super::bond::{self, Binding, Role};
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use super::{Services, blocking, container};
 
@@ -30,6 +30,7 @@ impl Services {
         let mut before = self.bound.lock().await;
         let existing = blocking(bond::all).await??;
         let (mut changed, mut is_complete) = (false, true);
+        let mut jobs = BTreeSet::new();
         for unit in wanted {
             // This also loads the unit before it is needed.
             let loaded = self.bus().await?.unit(unit).await?;
@@ -45,11 +46,31 @@ impl Services {
                     continue;
                 }
             }
-            changed |= self.write_drop_in(unit).await?;
+            let binding = existing.get(unit);
+            // While an update replaces a service by its timer, or the reverse, the one that starts takes the drop-in.
+            if binding.is_some_and(|it| matches!(&it.role, Role::Job { timer } if wanted.contains(timer))) {
+                continue;
+            }
+            let role = loaded.role(unit).await?;
+            if let Role::Timer { job: Some(job), .. } = &role {
+                let bound_to = existing.get(job).map(|binding| binding.resource_unit(job));
+                let is_taken = wanted.contains(job) || bound_to.is_some_and(|other| wanted.contains(other));
+                if bound_to == Some(unit) || !is_taken {
+                    if bound_to != Some(unit) && self.bus().await?.peek(job).await?.is_active().await? {
+                        is_complete = false;
+                        continue;
+                    }
+                    changed |= self.write_drop_in(job, unit, Role::Job { timer: unit.clone() }).await?;
+                    jobs.insert(job.clone());
+                }
+            }
+            changed |= self.write_drop_in(unit, unit, role).await?;
             before.insert(unit.clone());
         }
         before.retain(|unit| wanted.contains(unit));
-        let is_obsolete = |(unit, binding): &(String, Binding)| !wanted.contains(unit) && binding.owner == self.owner();
+        let is_obsolete = |(unit, binding): &(String, Binding)| {
+            !wanted.contains(unit) && !jobs.contains(unit) && binding.owner == self.owner()
+        };
         for (unit, _) in existing.into_iter().filter(is_obsolete) {
             if self.bus().await?.peek(&unit).await?.is_active().await? {
                 is_complete = false;
@@ -83,7 +104,18 @@ impl Services {
                 "{unit} is already running outside pkgctl's control: run `systemctl disable --now {unit}`"
             ));
         }
-        if !self.write_drop_in(unit).await? && was_bound {
+        let role = loaded.role(unit).await?;
+        let mut changed = false;
+        if let Role::Timer { job: Some(job), .. } = &role {
+            let of_job = bus.peek(job).await?;
+            changed = of_job.lease().await? != Some(bond::lease_of(unit));
+            if changed && of_job.is_active().await? {
+                return Err(format!("{job} is already running outside pkgctl's control: wait for it, or stop it"));
+            }
+            changed |= self.write_drop_in(job, unit, Role::Job { timer: unit.to_owned() }).await?;
+        }
+        changed |= self.write_drop_in(unit, unit, role).await?;
+        if !changed && was_bound {
             return Ok(());
         }
         bus.manager.reload().await.map_err(systemd_error)?;
@@ -96,10 +128,11 @@ impl Services {
         }
     }
 
-    async fn write_drop_in(&self, unit: &str) -> UnitResult<bool> {
-        let unfenced = self.unfenced.lock().unwrap_or_else(PoisonError::into_inner).contains(unit);
+    /// `resource_unit` is the unit that the resource names: for a job, its timer.
+    async fn write_drop_in(&self, unit: &str, resource_unit: &str, role: Role) -> UnitResult<bool> {
+        let unfenced = self.unfenced.lock().unwrap_or_else(PoisonError::into_inner).contains(resource_unit);
         let (unit, owner) = (unit.to_owned(), self.owner().to_owned());
-        blocking(move || bond::write(&unit, owner, unfenced)).await?
+        blocking(move || bond::write(&unit, owner, unfenced, role)).await?
     }
 
     fn owner(&self) -> &str {

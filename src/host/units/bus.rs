@@ -10,6 +10,8 @@ use tokio::task::JoinHandle;
 use zbus::proxy::CacheProperties;
 use zbus::{Connection, OwnedObjectPath, Variant, proxy};
 
+use crate::package::Millis;
+use crate::package::kind::systemd::is_timer;
 use crate::package::parse::resource::TIMEOUT_MAX;
 
 /// The capacity of the queue of job results. A boot produces several hundred.
@@ -69,6 +71,20 @@ pub(super) trait Unit {
     fn inactive_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;
     #[zbus(property(emits_changed_signal = "false"))]
     fn active_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn state_change_timestamp_monotonic(&self) -> zbus::Result<u64>;
+    /// The id of the queued or running job, or 0.
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn job(&self) -> zbus::Result<(u32, OwnedObjectPath)>;
+    /// Since systemd 249.
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn upholds(&self) -> zbus::Result<Vec<String>>;
+}
+
+#[proxy(interface = "org.freedesktop.systemd1.Timer", default_service = "org.freedesktop.systemd1")]
+pub(super) trait Timer {
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn timers_calendar(&self) -> zbus::Result<Vec<(String, String, u64)>>;
 }
 
 #[proxy(interface = "org.freedesktop.systemd1.Service", default_service = "org.freedesktop.systemd1")]
@@ -87,6 +103,12 @@ pub(super) trait Service {
     fn service_type(&self) -> zbus::Result<String>;
     #[zbus(property(emits_changed_signal = "false"), name = "TimeoutStopUSec")]
     fn timeout_stop_us(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"), name = "TimeoutStartUSec")]
+    fn timeout_start_us(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn exec_main_exit_timestamp_monotonic(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn remain_after_exit(&self) -> zbus::Result<bool>;
 }
 
 /// A setting of a transient unit.
@@ -97,11 +119,12 @@ type ExecCommand = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32
 
 pub(super) type UnitResult<T> = Result<T, String>;
 
-/// D-Bus proxies for a loaded service.
+/// D-Bus proxies for a loaded unit. Only those of its type answer.
 #[derive(Clone)]
 pub(super) struct Loaded {
     pub unit: UnitProxy<'static>,
     pub service: ServiceProxy<'static>,
+    pub timer: TimerProxy<'static>,
 }
 
 impl Loaded {
@@ -112,6 +135,20 @@ impl Loaded {
 
     pub async fn is_bound(&self, name: &str) -> UnitResult<bool> {
         Ok(self.unit.binds_to().await.map_err(systemd_error)?.contains(&super::bond::lease_of(name)))
+    }
+
+    /// The lease unit to which it is bound: its own, or its timer's.
+    pub async fn lease(&self) -> UnitResult<Option<String>> {
+        Ok(self.unit.binds_to().await.map_err(systemd_error)?.into_iter().find(|name| super::bond::is_lease(name)))
+    }
+
+    /// `TimeoutStartSec`, limited like the stop timeout; none if it is infinite.
+    pub async fn start_timeout(&self, name: &str) -> UnitResult<Option<Millis>> {
+        if is_timer(name) {
+            return Ok(None);
+        }
+        let micros = self.service.timeout_start_us().await.map_err(systemd_error)?;
+        Ok((micros != u64::MAX).then(|| Millis::from(Duration::from_micros(micros)).min(TIMEOUT_MAX)))
     }
 
     /// The command lines of `ExecStart`.
@@ -170,10 +207,12 @@ impl Bus {
         let path = self.manager.load_unit(name).await.map_err(systemd_error)?;
         // A caching proxy would first fetch hundreds of properties.
         let unit = UnitProxy::builder(&self.connection).path(path.clone());
+        let timer = TimerProxy::builder(&self.connection).path(path.clone());
         let service = ServiceProxy::builder(&self.connection).path(path);
         let unit = unit.cache_properties(CacheProperties::No).build().await.map_err(systemd_error)?;
         let service = service.cache_properties(CacheProperties::No).build().await.map_err(systemd_error)?;
-        Ok(Loaded { unit, service })
+        let timer = timer.cache_properties(CacheProperties::No).build().await.map_err(systemd_error)?;
+        Ok(Loaded { unit, service, timer })
     }
 
     /// Asks the manager, because the unit's own property is cached until the next reload.

@@ -1,4 +1,4 @@
-//! Finds the services that start together with a unit. They run in their own cgroups, outside that unit's lease.
+//! Finds the units that start together with a unit. They are outside that unit's lease.
 
 use std::collections::BTreeSet;
 
@@ -17,36 +17,89 @@ pub(super) struct Dependency {
     pub is_part: bool,
 }
 
-/// The services that `root` pulls in for itself. This excludes services that belong to a package, and system services:
-/// those that are enabled, socket-activated, or required by an unrelated unit.
-pub(super) async fn private_services(bus: &Bus, root: &str) -> UnitResult<Vec<Dependency>> {
+/// The units that one unit pulls in for itself.
+#[derive(Default)]
+pub(super) struct Dependencies {
+    pub services: Vec<Dependency>,
+    /// The timers, sockets and path units that can start a service outside any lease.
+    pub triggers: BTreeSet<String>,
+}
+
+/// The units that `root`, or its job, pulls in for itself. This excludes units that belong to a package, and system
+/// services: those that are enabled, socket-activated, or required by an unrelated unit.
+pub(super) async fn private_dependencies(bus: &Bus, root: &str) -> UnitResult<Dependencies> {
     let mut family = BTreeSet::from([root.to_owned()]);
-    let (mut pending, mut found) = (vec![bus.peek(root).await?.unit], Vec::new());
+    let loaded = bus.peek(root).await?;
+    let mut pending = vec![loaded.unit.clone()];
+    let mut found = Dependencies::default();
+    if loaded.is_bound(root).await?
+        && let Some(job) = loaded.job_of(root).await?
+    {
+        pending.push(bus.peek(&job).await?.unit);
+        family.insert(job);
+    }
     while let Some(unit) = pending.pop().filter(|_| family.len() < VISITED_MAX) {
         let (wants, requires, binds_to, triggers) =
             futures::try_join!(unit.wants(), unit.requires(), unit.binds_to(), unit.triggers())
                 .map_err(systemd_error)?;
-        for name in [wants, requires, binds_to, triggers].concat().into_iter().filter(|name| may_be_private(name)) {
+        let upholds = unit.upholds().await.unwrap_or_default();
+        for name in [wants, requires, binds_to, upholds, triggers].concat() {
+            if !may_be_private(&name) {
+                continue;
+            }
             let loaded = bus.peek(&name).await?;
             let of = &loaded.unit;
             let (part_of, binds_to, wanted_by, required_by, triggered_by) =
                 futures::try_join!(of.part_of(), of.binds_to(), of.wanted_by(), of.required_by(), of.triggered_by())
                     .map_err(systemd_error)?;
+            if binds_to.iter().any(|other| bond::is_lease(other)) {
+                continue;
+            }
             let is_part = part_of.iter().chain(&binds_to).any(|other| family.contains(other));
-            let is_shared = [wanted_by, required_by, triggered_by].concat().iter().any(|other| !family.contains(other));
-            if binds_to.contains(&bond::lease_of(&name)) || (is_shared && !is_part) || !family.insert(name.clone()) {
+            let mut others = [wanted_by, required_by, triggered_by].concat();
+            others.retain(|other| !family.contains(other));
+            if is_trigger(&name) && are_leased(bus, &others).await? && starts_other_work(bus, &loaded, root).await? {
+                found.triggers.insert(name.clone());
+            }
+            if !can_start_service(&name) || (!others.is_empty() && !is_part) || !family.insert(name.clone()) {
                 continue;
             }
             pending.push(loaded.unit.clone());
             if name.ends_with(".service") {
-                found.push(Dependency { name, loaded, is_part });
+                found.services.push(Dependency { name, loaded, is_part });
             }
         }
     }
     Ok(found)
 }
 
+async fn are_leased(bus: &Bus, units: &[String]) -> UnitResult<bool> {
+    for unit in units {
+        if bus.peek(unit).await?.lease().await?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether a trigger starts anything but `root` and other leased units. A socket with `Accept=yes` names no service.
+async fn starts_other_work(bus: &Bus, trigger: &Loaded, root: &str) -> UnitResult<bool> {
+    if trigger.unit.load_state().await.map_err(systemd_error)? != "loaded" {
+        return Ok(false);
+    }
+    let mut started = trigger.unit.triggers().await.map_err(systemd_error)?;
+    if started.is_empty() {
+        return Ok(true);
+    }
+    started.retain(|name| name != root);
+    Ok(!are_leased(bus, &started).await?)
+}
+
+fn is_trigger(name: &str) -> bool {
+    [".timer", ".socket", ".path"].iter().any(|suffix| name.ends_with(suffix))
+}
+
 fn may_be_private(name: &str) -> bool {
     let is_standard = name.starts_with("pkgctl-") || matches!(name, "sysinit.target" | "network-online.target");
-    can_start_service(name) && !is_standard
+    (can_start_service(name) || is_trigger(name)) && !is_standard
 }

@@ -6,19 +6,27 @@ use std::sync::PoisonError;
 use nix::unistd::Pid;
 
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
-use super::dependencies::private_services;
-use super::{Services, bond, check_loadable};
+use super::dependencies::private_dependencies;
+use super::{Services, bond, check_loadable, timer, unsuitable};
 use crate::host::units::cgroup;
 use crate::package::Millis;
+use crate::package::kind::systemd::is_timer;
 use crate::resource::launch::{Launch, daemon_problem};
 
 /// Limit on the remembered host services; those of the oldest resources are dropped first.
 const PREEXISTING_MAX: usize = 4096;
 
 /// The result of reading a unit before a package is stored.
+#[derive(Default)]
 pub(crate) struct Preflight {
-    /// The unit's `TimeoutStopSec`.
-    pub stop_timeout: Millis,
+    /// The unit's `TimeoutStartSec`, unless it is infinite.
+    pub start_timeout: Option<Millis>,
+    /// The `TimeoutStopSec` of the unit or its job.
+    pub stop_timeout: Option<Millis>,
+    /// Why no package can run the unit, and the remedy.
+    pub unsuitable: Option<(String, String)>,
+    /// The timers, sockets and path units that it pulls in, each as a problem and its remedy.
+    pub triggers: Vec<(String, String)>,
     /// Why lease expiry would not stop the service, and the remedy.
     pub escape: Option<(String, String)>,
 }
@@ -26,10 +34,29 @@ pub(crate) struct Preflight {
 /// Reads a unit without starting it. `siblings` are the units that the same package names.
 pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Preflight> {
     let bus = Bus::open().await?;
-    let loaded = bus.unit(unit).await?;
+    let root = bus.unit(unit).await?;
+    // A missing unit is reported as an unmet requirement.
+    if check_loadable(&root, unit).await?.is_err() {
+        return Ok(Preflight::default());
+    }
+    let job = root.job_of(unit).await?;
+    let mut problem = unsuitable(&bus, &root, unit).await?;
+    if let Some(job) = &job {
+        for sibling in siblings.iter().filter(|sibling| **sibling != unit) {
+            if sibling == job || bus.peek(sibling).await?.job_of(sibling).await?.as_ref() == Some(job) {
+                problem = Some(timer::shared_job(unit, job));
+            }
+        }
+    }
+    if problem.is_some() {
+        return Ok(Preflight { unsuitable: problem, ..Preflight::default() });
+    }
+    let service = job.as_deref().unwrap_or(unit);
+    let loaded = bus.peek(service).await?;
+    let dependencies = private_dependencies(&bus, service).await?;
     let mut escape = loaded.launched_daemon().await?.as_deref().map(daemon_problem);
     let mut parts = Vec::new();
-    for part in private_services(&bus, unit).await? {
+    for part in dependencies.services {
         let is_daemon = part.loaded.service.service_type().await.is_ok_and(|kind| kind != "oneshot");
         if part.is_part && is_daemon && !siblings.contains(&part.name.as_str()) {
             parts.push(part.name);
@@ -44,7 +71,27 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
             format!("{unit} starts {}, which would keep running if the node lost its lease", parts.join(", "));
         escape = Some((problem, format!("{remedy}, or set unfenced = true to accept the risk")));
     }
-    Ok(Preflight { stop_timeout: Millis::from(loaded.stop_timeout().await?), escape })
+    let triggers = dependencies.triggers.iter().filter(|trigger| !siblings.contains(&trigger.as_str()));
+    Ok(Preflight {
+        start_timeout: root.start_timeout(unit).await?,
+        stop_timeout: Some(Millis::from(loaded.stop_timeout().await?)),
+        unsuitable: None,
+        triggers: triggers.map(|trigger| pulled_in(unit, trigger)).collect(),
+        escape,
+    })
+}
+
+/// The problem and the remedy for a trigger that a unit pulls in.
+fn pulled_in(unit: &str, trigger: &str) -> (String, String) {
+    let remedy = if is_timer(trigger) {
+        format!("list it before {unit} as a resource with unit = \"{trigger}\"")
+    } else {
+        "remove the dependency and stop it".to_owned()
+    };
+    (
+        format!("{unit} pulls in {trigger}, which can start work on a node that no longer owns the package"),
+        format!("{remedy}, or run `systemctl add-wants multi-user.target {trigger}` if it may run on every node"),
+    )
 }
 
 impl Loaded {
@@ -53,10 +100,14 @@ impl Loaded {
         Ok(self.commands().await?.iter().find_map(|command| Launch::daemon_client(command)))
     }
 
-    /// Whether the service has processes and belongs to no package.
+    /// Whether the unit has processes or is an active timer, and belongs to no package.
     async fn runs_unbound(&self, name: &str) -> UnitResult<bool> {
-        let has_processes = cgroup::of(name).is_some_and(|cgroup| !cgroup::processes(&cgroup).is_empty());
-        Ok(has_processes && !self.is_bound(name).await?)
+        let runs = if is_timer(name) {
+            self.is_active().await?
+        } else {
+            cgroup::of(name).is_some_and(|cgroup| !cgroup::processes(&cgroup).is_empty())
+        };
+        Ok(runs && self.lease().await?.is_none())
     }
 
     async fn started_since(&self, since_us: u64) -> UnitResult<bool> {
@@ -72,6 +123,9 @@ impl Services {
     /// The main process of an active unit, or pid 0 if it has none. None if the unit is not active.
     pub(crate) async fn main_process(&self, unit: &str) -> UnitResult<Option<Pid>> {
         let loaded = self.bus().await?.unit(unit).await?;
+        if is_timer(unit) {
+            return Ok(loaded.is_active().await?.then_some(Pid::from_raw(0)));
+        }
         let (state, pid) =
             futures::try_join!(loaded.unit.active_state(), loaded.service.main_pid()).map_err(systemd_error)?;
         Ok(super::is_healthy(&state).then(|| Pid::from_raw(pid.cast_signed())))
@@ -113,7 +167,7 @@ impl Services {
         let mut found = BTreeSet::new();
         // Starting a target or an umbrella unit that is already active still starts its dependencies.
         let is_new = root.started_since(since_us).await?;
-        for other in private_services(&bus, &name).await? {
+        for other in private_dependencies(&bus, &name).await?.services {
             // Without a start time, a plain dependency cannot be told from a service that was running anyway.
             let is_ours = (is_new && other.is_part) || (since_us > 0 && other.loaded.started_since(since_us).await?);
             let is_host =
@@ -123,7 +177,13 @@ impl Services {
             }
         }
         let is_host = !is_own && self.is_host_service(&name, &root, since_us).await?;
-        if is_new && !is_host && name.ends_with(".service") && root.runs_unbound(&name).await? {
+        if let Some(job) = root.job_of(&name).await?.filter(|_| is_own)
+            && bus.peek(&job).await?.runs_unbound(&job).await?
+        {
+            found.insert(job);
+        }
+        let is_managed_type = name.ends_with(".service") || (is_own && is_timer(&name));
+        if is_new && !is_host && is_managed_type && root.runs_unbound(&name).await? {
             found.insert(name);
         }
         Ok(found)
@@ -158,11 +218,16 @@ impl Services {
     }
 
     /// Problems in the effective configuration of a package's unit, each with its remedy.
-    pub(crate) async fn drift(&self, unit: &str) -> UnitResult<Vec<String>> {
+    pub(crate) async fn drift(&self, unit: &str, must_follow_owner: bool) -> UnitResult<Vec<String>> {
         let bus = self.bus().await?;
         let loaded = bus.unit(unit).await?;
         if let Err((problem, remedy)) = check_loadable(&loaded, unit).await?
             && !super::container::is_generated(unit)
+        {
+            return Ok(vec![format!("the package cannot start because {problem}: {remedy}")]);
+        }
+        if !super::container::is_generated(unit)
+            && let Some((problem, remedy)) = unsuitable(&bus, &loaded, unit).await?
         {
             return Ok(vec![format!("the package cannot start because {problem}: {remedy}")]);
         }
@@ -176,6 +241,15 @@ impl Services {
                  may start it: run `systemctl disable {unit}`"
             ));
         }
+        if must_follow_owner {
+            for trigger in private_dependencies(&bus, unit).await?.triggers {
+                let (problem, remedy) = pulled_in(unit, &trigger);
+                found.push(format!("{problem}: {remedy}"));
+            }
+        }
+        if is_timer(unit) {
+            return Ok(found);
+        }
         let restart = loaded.service.restart().await.map_err(systemd_error)?;
         if restart != "no" {
             found.push(format!(
@@ -184,21 +258,28 @@ impl Services {
                 bond::DROP_IN
             ));
         }
-        found.extend(self.activation(unit).await?);
+        let trigger = active_trigger(&bus, unit, true).await?;
+        found.extend(trigger.map(|(problem, remedy)| format!("{problem}: {remedy}")));
         Ok(found)
     }
 
     /// The result of [`active_trigger`] as one sentence.
     pub(crate) async fn activation(&self, unit: &str) -> UnitResult<Option<String>> {
-        let trigger = active_trigger(&self.bus().await?, unit).await?;
+        let trigger = active_trigger(&self.bus().await?, unit, false).await?;
         Ok(trigger.map(|(problem, remedy)| format!("{problem}: {remedy}")))
     }
 }
 
 /// A socket, timer or path unit that starts the service regardless of the package, as a problem and its remedy.
-pub(super) async fn active_trigger(bus: &Bus, unit: &str) -> UnitResult<Option<(String, String)>> {
-    for trigger in bus.peek(unit).await?.unit.triggered_by().await.map_err(systemd_error)? {
-        if bus.peek(&trigger).await?.is_active().await? {
+/// If the service `is_leased`, a trigger that it pulls in is harmless, and would be active again after its next start.
+pub(super) async fn active_trigger(bus: &Bus, unit: &str, is_leased: bool) -> UnitResult<Option<(String, String)>> {
+    let of = bus.peek(unit).await?.unit;
+    let (triggers, wants, requires, binds_to) =
+        futures::try_join!(of.triggered_by(), of.wants(), of.requires(), of.binds_to()).map_err(systemd_error)?;
+    let own = [wants, requires, binds_to].concat();
+    for trigger in triggers.into_iter().filter(|trigger| !(is_leased && own.contains(trigger))) {
+        let loaded = bus.peek(&trigger).await?;
+        if loaded.is_active().await? && loaded.lease().await?.is_none() {
             let problem = format!("{trigger} activates {unit} and is not controlled by the package");
             return Ok(Some((
                 problem,

@@ -2,10 +2,12 @@
 //!
 //! - `bus`: the connection. `bond`: the drop-in that binds a service to its lease. `binding`: when it is written and
 //!   removed.
+//! - `timer`: timers and their jobs. `activity`, `package_locks`: starts and stops that pkgctl did not request.
 //! - `container`: the units that pkgctl generates for containers.
 //! - `sessions`: the shutdown order of servers started through `su`.
 //! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
 
+mod activity;
 mod binding;
 pub(crate) mod bond;
 mod bus;
@@ -13,9 +15,11 @@ pub mod cgroup;
 pub(crate) mod container;
 mod dependencies;
 pub(crate) mod inspect;
+mod package_locks;
 pub(crate) mod sessions;
 mod stop;
 pub(crate) mod tag;
+mod timer;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,6 +29,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use self::bus::{Bus, JobKind, Loaded, UnitResult, systemd_error};
+use crate::package::kind::systemd::is_timer;
 use crate::resource::Trouble;
 use crate::resource::unit::describe;
 
@@ -81,9 +86,16 @@ impl Services {
             // Binding a container's unit also creates it.
             if !container::is_generated(unit) {
                 check_loadable(&loaded, unit).await?.map_err(|(what, remedy)| format!("{what}: {remedy}"))?;
+                if let Some((what, remedy)) = unsuitable(&bus, &loaded, unit).await? {
+                    return Err(format!("{what}: {remedy}"));
+                }
             }
             self.bind(&bus, &loaded, unit).await?;
             open.await.map_err(|_| "the unit's supervisor process (leash) did not start".to_owned())?;
+            if is_timer(unit) && !loaded.is_active().await? {
+                let unit = unit.to_owned();
+                blocking(move || timer::skip_missed_runs(&unit)).await??;
+            }
             begin(&bus, &loaded, unit).await
         };
         let (opened, begun) = futures::join!(leash, timeout(within, begin));
@@ -161,7 +173,26 @@ pub async fn examine(unit: &str) -> Result<(), (String, String)> {
             format!("run `systemctl stop {unit}`"),
         ));
     }
-    inspect::active_trigger(&bus, unit).await.map_err(asked)?.map_or(Ok(()), Err)
+    inspect::active_trigger(&bus, unit, true).await.map_err(asked)?.map_or(Ok(()), Err)
+}
+
+/// Why a package cannot run an installed unit, and the remedy.
+async fn unsuitable(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<Option<(String, String)>> {
+    if is_timer(unit) {
+        return timer::job_problem(bus, loaded, unit).await;
+    }
+    let (kind, remains) =
+        futures::try_join!(loaded.service.service_type(), loaded.service.remain_after_exit()).map_err(systemd_error)?;
+    // Each attempt to start it would run the job and then fail.
+    Ok((kind == "oneshot" && !remains).then(|| {
+        let name = unit.trim_end_matches(".service");
+        (
+            format!("{unit} is a job (Type=oneshot), and never stays active"),
+            format!(
+                "name its timer, as in unit = \"{name}.timer\", or set RemainAfterExit=yes to run it once per start"
+            ),
+        )
+    }))
 }
 
 /// The problem and its remedy if the unit is missing or masked. `None` if systemd does not answer.

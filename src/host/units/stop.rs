@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::bond::Binding;
+use super::bond::{self, Binding};
 use super::bus::{Bus, JobKind, UnitResult, systemd_error};
 use super::{Services, blocking};
 use crate::engine::fence::call::FenceSaid;
 use crate::host::fence_agent::{self, Keep};
 use crate::host::units::cgroup;
-use crate::package::kind::systemd::SCHEMA;
+use crate::package::kind::systemd::{SCHEMA, is_timer};
 
 /// Time for systemd to answer a query before `systemctl` is used instead.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -19,14 +19,26 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 impl Services {
-    /// Stops a service gracefully. The default timeout is extended to the unit's own `TimeoutStopSec`.
+    /// Stops a service, or a timer and its job, gracefully. The default timeout is extended to the unit's own `TimeoutStopSec`.
     ///
     /// # Errors
     /// The service is still running, or systemd had to kill it.
     pub async fn stop(&self, unit: &str, within: Duration) -> Result<(), String> {
+        let stopped = self.stop_one(unit, within).await;
+        if !is_timer(unit) {
+            return stopped;
+        }
+        // systemd leaves a job running when its timer stops.
+        let timer = unit.to_owned();
+        let job = blocking(move || bond::service_of(&timer)).await?;
+        stopped.and(self.stop_one(&job, within).await)
+    }
+
+    async fn stop_one(&self, unit: &str, within: Duration) -> Result<(), String> {
         let connect = async {
             let bus = self.bus().await?;
-            let own_timeout = bus.peek(unit).await?.stop_timeout().await?;
+            let own_timeout =
+                if is_timer(unit) { Duration::ZERO } else { bus.peek(unit).await?.stop_timeout().await? };
             UnitResult::Ok((bus, own_timeout))
         };
         let (bus, own_timeout) = timeout(ANSWER_WITHIN, connect).await.ok().and_then(Result::ok).unzip();

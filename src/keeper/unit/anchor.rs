@@ -18,6 +18,7 @@ use nix::unistd::{pause, pipe2};
 use super::line;
 use crate::host::own_files;
 use crate::host::packets::{Packets, Wait};
+use crate::host::units::bond;
 use crate::keeper_protocol::Exit;
 
 /// Keeps other users from obtaining a service's lease pipe.
@@ -57,7 +58,8 @@ fn stop_on_sigterm(unit: OsString) {
     let _ = term.thread_block();
     std::thread::spawn(move || {
         let _ = term.wait();
-        let _ = Command::new("systemctl").args(["stop", "--"]).arg(unit).status();
+        let service = bond::service_of(&unit.to_string_lossy());
+        let _ = Command::new("systemctl").args(["stop", "--"]).arg(unit).arg(service).status();
         std::process::exit(0);
     });
 }

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 
 use super::cgroup;
 use crate::host::process::signal_all;
-use crate::host::units::bond::Binding;
+use crate::host::units::bond::{self, Binding};
 use crate::host::units::tag::Tag;
 
 const POLL_INTERVAL_MS: u16 = 2;
@@ -26,7 +26,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         eprintln!("pkgctl end is an internal command started by systemd; nothing was done");
         return ExitCode::from(2);
     };
-    let unit = unit.to_string_lossy();
+    let unit = bond::service_of(bond::leased_unit(&unit.to_string_lossy()));
     let binding = Binding::of(&unit).unwrap_or_default();
     if binding.unfenced {
         return ExitCode::SUCCESS;

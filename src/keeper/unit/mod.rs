@@ -15,6 +15,8 @@
 //! - `tie`: the lease unit's main process. `kill_remaining`: its final command.
 //! - `cgroup`: lists a service's processes. Those that have left the cgroup are found by their `Tag`.
 //!
+//! A timer and its job share one lease unit, which stays active between two runs and ties the job's processes.
+//!
 //! An `unfenced` service is not killed: PID 1 stops it gracefully when its lease ends.
 
 mod anchor;

@@ -24,7 +24,7 @@ use crate::host::process::{Process, signal_all};
 use crate::host::replica::kill_on_close;
 use crate::host::sched;
 use crate::host::systemd::Systemd;
-use crate::host::units::bond::Binding;
+use crate::host::units::bond::{self, Binding};
 use crate::host::units::tag::{Tag, Tracker};
 
 /// Intervals between scans for new process groups, before and after the first is found.
@@ -32,6 +32,8 @@ const FAST_POLL_INTERVAL_MS: u16 = 5;
 const POLL_INTERVAL_MS: u16 = 100;
 /// A oneshot unit may never have a process; the short interval is used for two seconds at most.
 const FAST_POLLS_MAX: u64 = 400;
+/// While a service has no processes, its cgroup is searched for once in this many polls.
+const IDLE_POLLS_PER_SEARCH: u64 = 10;
 /// How long an anchor may take to listen.
 const LISTENS_WITHIN_MS: u16 = 2000;
 
@@ -42,7 +44,8 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
         return ExitCode::from(2);
     };
     let unit = unit.to_string_lossy();
-    match lease(&unit) {
+    let unit = bond::leased_unit(&unit);
+    match lease(unit) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!(
@@ -58,7 +61,8 @@ fn lease(unit: &str) -> io::Result<()> {
     let line = Packets::from_fd(OwnedFd::from(connect(&line(unit))?));
     let packet = line.receive(Wait::Forever)?.ok_or(Errno::EPIPE)?;
     let pipe = packet.fds.into_iter().next().ok_or(Errno::EBADMSG)?;
-    let binding = Binding::of(unit).unwrap_or_default();
+    let service = bond::service_of(unit);
+    let binding = Binding::of(&service).unwrap_or_default();
     let mut ties = Ties { pipe, of: BTreeMap::new(), tagged: binding.tag.map(Tracker::new) };
     let _own = ties.tie(getpid().as_raw())?;
     // A pipe that is already closed would never send the signal.
@@ -75,7 +79,7 @@ fn lease(unit: &str) -> io::Result<()> {
         // Only this process dies with the lease, and systemd then stops the service.
         return line.receive(Wait::Forever).map(drop).map_err(io::Error::from);
     }
-    follow(unit, binding.tag, &mut ties, &line)
+    follow(&service, binding.tag, &mut ties, &line)
 }
 
 /// Ties the service's processes until the lease ends, or until the service has stopped and none of them remains.
@@ -86,7 +90,12 @@ fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::
     let remaining = || tag.map(Tag::processes).unwrap_or_default();
     let (mut found, mut is_stopping) = (None, false);
     for polls in 0_u64.. {
-        ties.scan(unit, &mut found);
+        // A timer's job has no cgroup most of the time, and the search is costly. Its tag reveals a new process first.
+        let may_search = polls < FAST_POLLS_MAX || !ties.of.is_empty() || polls % IDLE_POLLS_PER_SEARCH == 0;
+        if may_search && found.as_ref().is_none_or(|cgroup: &PathBuf| !cgroup.is_dir()) {
+            found = cgroup::of(unit).or(found);
+        }
+        ties.scan(found.as_deref());
         let is_starting = ties.of.is_empty() && polls < FAST_POLLS_MAX;
         let pause = if is_starting { FAST_POLL_INTERVAL_MS } else { POLL_INTERVAL_MS };
         let mut fds = [line.as_fd(), stop_request.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
@@ -127,11 +136,8 @@ struct Ties {
 
 impl Ties {
     /// Ties the service's current process groups, and drops those that are gone because their ids may be reused.
-    fn scan(&mut self, unit: &str, found: &mut Option<PathBuf>) {
-        if found.as_ref().is_none_or(|cgroup| !cgroup.is_dir()) {
-            *found = cgroup::of(unit);
-        }
-        let mut processes = found.as_deref().map(cgroup::processes).unwrap_or_default();
+    fn scan(&mut self, cgroup: Option<&Path>) {
+        let mut processes = cgroup.map(cgroup::processes).unwrap_or_default();
         if let Some(tagged) = &mut self.tagged {
             processes = tagged.update(&processes).iter().copied().collect();
         }

@@ -36,9 +36,14 @@ impl<'s> Hold<'s> {
         }
     }
 
-    /// The name of the unit, if it is a systemd service.
+    /// The name of the unit, if it is a systemd service or timer.
     pub(crate) fn unit(self) -> Option<&'s str> {
         if let Hold::Unit(service) = self { Some(&service.unit) } else { None }
+    }
+
+    /// The name of the unit, if it is a timer.
+    pub(crate) fn timer(self) -> Option<&'s str> {
+        self.unit().filter(|unit| super::systemd::is_timer(unit))
     }
 
     /// The service, if it is replicated.

@@ -1,4 +1,4 @@
-//! Kind `systemd`: an installed systemd service, which runs only where and while the package does.
+//! Kind `systemd`: an installed systemd service or timer, which runs only where and while the package does.
 
 use serde::{Deserialize, Serialize};
 use toml::Value;
@@ -10,7 +10,7 @@ use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Resource, Thing};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -19,7 +19,12 @@ pub static SCHEMA: Schema = Schema {
     about: "an installed systemd service",
     timeout: Millis::from_secs(90),
     fields: &[
-        Field::new("unit", "service name", "required", "the same on every listed node: `nginx.service`"),
+        Field::new(
+            "unit",
+            "service or timer name",
+            "required",
+            "the same on every listed node: `nginx.service`, `backup.timer`",
+        ),
         RESTARTS,
         RESTART_WINDOW,
         UNFENCED,
@@ -54,7 +59,7 @@ impl Spec for SystemdResource {
     }
 
     fn claims(&self) -> Vec<Claim> {
-        vec![Claim::Unit(self.unit.clone())]
+        [self.unit.clone()].into_iter().chain(default_job(&self.unit)).map(Claim::Unit).collect()
     }
 
     fn needs(&self) -> Vec<(&'static str, Thing)> {
@@ -66,11 +71,29 @@ impl Spec for SystemdResource {
     }
 }
 
+impl Resource {
+    /// The time limit for a start, given the unit's own. A longer one replaces the default.
+    pub(crate) fn start_timeout_with(&self, own: Option<Millis>) -> Millis {
+        let is_default = self.start_timeout == SCHEMA.timeout && self.kind.container().is_none();
+        own.filter(|_| is_default).map_or(self.start_timeout, |own| own.max(self.start_timeout))
+    }
+}
+
+pub(crate) fn is_timer(unit: &str) -> bool {
+    unit.ends_with(TIMER)
+}
+
+/// The service that a timer starts unless it names another.
+pub(crate) fn default_job(unit: &str) -> Option<String> {
+    unit.strip_suffix(TIMER).map(|name| format!("{name}{SERVICE}"))
+}
+
 const SERVICE: &str = ".service";
+const TIMER: &str = ".timer";
 const EXAMPLE: &str = "unit = \"nginx.service\"";
 /// The suffixes of all other unit types.
 const OTHER_UNIT_SUFFIXES: &[&str] =
-    &[".socket", ".timer", ".target", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"];
+    &[".socket", ".target", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"];
 /// Longest name: a socket is named after it, and the kernel allows 107 bytes for its path.
 pub(super) const NAME_MAX_BYTES: usize = 80;
 
@@ -87,30 +110,34 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<SystemdResource
     }
 }
 
-/// Validates a service name and, like systemctl, appends `.service` if it is missing.
+/// Validates a unit name and, like systemctl, appends `.service` if it has no suffix.
 pub(in crate::package) fn unit(word: &str) -> Result<String, (String, String)> {
     let bad = |what: &str, remedy: &str| Err((what.to_owned(), remedy.to_owned()));
     if let Some(other) = OTHER_UNIT_SUFFIXES.iter().find(|other| word.ends_with(**other)) {
-        return bad(&format!("is a {} unit, not a service", &other[1..]), "specify the corresponding service unit");
+        return bad(
+            &format!("is a {} unit, not a service or timer", &other[1..]),
+            "specify a service that keeps running, or a timer",
+        );
     }
-    let name = word.strip_suffix(SERVICE).unwrap_or(word);
+    let suffix = if is_timer(word) { TIMER } else { SERVICE };
+    let name = word.strip_suffix(suffix).unwrap_or(word);
     let is_proper = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     if name.is_empty() || !name.chars().all(is_proper) || name.starts_with('.') {
         return bad("is not a valid unit name", &format!("write {EXAMPLE}, as `systemctl list-units` shows it"));
     }
     if name.ends_with('@') {
-        return bad("is a template", &format!("specify an instance: {name}NAME{SERVICE}"));
+        return bad("is a template", &format!("specify an instance: {name}NAME{suffix}"));
     }
     if name.starts_with("pkgctl-") {
         return bad("is part of pkgctl", "specify another unit; a package cannot manage pkgctl's own services");
     }
-    if name.len() + SERVICE.len() > NAME_MAX_BYTES {
+    if name.len() + suffix.len() > NAME_MAX_BYTES {
         return bad(
             &format!("is longer than {NAME_MAX_BYTES} bytes"),
             "copy the unit file to a shorter name; aliases are not supported",
         );
     }
-    Ok(format!("{name}{SERVICE}"))
+    Ok(format!("{name}{suffix}"))
 }
 
 #[cfg(test)]
@@ -123,8 +150,21 @@ mod tests {
         {
             assert_eq!(unit(given).as_deref(), Ok(whole));
         }
+        assert_eq!(unit("backup.timer").as_deref(), Ok("backup.timer"));
         let long = "x".repeat(NAME_MAX_BYTES);
-        for bad in ["", "a b", "../x", "/usr/bin/x", "x.timer", "getty@", "pkgctl-agent", ".service", long.as_str()] {
+        for bad in [
+            "",
+            "a b",
+            "../x",
+            "/usr/bin/x",
+            "x.socket",
+            ".timer",
+            "x@.timer",
+            "getty@",
+            "pkgctl-agent",
+            ".service",
+            long.as_str(),
+        ] {
             assert!(unit(bad).is_err(), "{bad}");
         }
     }

@@ -78,6 +78,9 @@ fn monitors_and_restarts_follow_pacemakers_defaults() {
     let unit = cib("<primitive id='app' class='systemd' type='app'/>", "");
     assert_has(&unit, "app", "restarts = 5\nrestart_window = \"10s\"\ncheck = { timeout = \"20s\" }");
     assert_note(&unit, ImportOutcome::Differs, "without a monitor", "restarts");
+    let timer = cib("<primitive id='app' class='systemd' type='backup.timer'/>", "");
+    assert_has(&timer, "app", "unit = \"backup.timer\"");
+    assert_eq!(refused(&timer), [""; 0]);
     assert_eq!(refused(&cib(&monitored("on-fail='block'", &[]), "")), ["app"]);
 }
 
