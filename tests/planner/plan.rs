@@ -227,11 +227,12 @@ impl Scenario {
                 entry.report =
                     Some(PhaseReport { token, phase: Phase::Running, since, resources, note: String::new() });
             }
-            ["fled-to", package, name, "token", token, "since", ms] => {
+            ["fled-to", package, name, from @ .., "token", token, "since", ms] => {
                 self.owner(package, name, token.parse().unwrap());
+                let from = NodeName::new(*from.last().unwrap_or(name)).unwrap();
                 let (node, since) = (NodeName::new(*name).unwrap(), WallMillis(ms.parse().unwrap()));
                 let owner = self.entry(package).owner.as_mut().expect("it was given");
-                owner.why = Reason::Unreached { owner: node.clone(), why: "its eth1 has no link".into(), next: node };
+                owner.why = Reason::Unreached { owner: from, why: "its eth1 has no link".into(), next: node };
                 owner.since = since;
             }
             ["tcp-answers", names @ ..] => self.seen.answering = self.ids(names.iter().copied()),

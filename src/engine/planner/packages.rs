@@ -114,7 +114,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
         let in_the_way = crowded.get(name).cloned().map(MoveCause::Leaves);
         let Some(cause) = move_cause(state, entry, owner).or(in_the_way).filter(|_| !follows) else { continue };
         let only_reached = matches!(cause, MoveCause::Unreached(_));
-        if only_reached && moves_suspended {
+        if only_reached && moves_suspended && is_cut_off(state, entry, owner.node) {
             plan.notes.push(Note { package: name.clone(), why: STORM_NOTE.to_owned() });
             continue;
         }
@@ -193,14 +193,26 @@ fn crowded<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageName, Obstacle> {
 /// Whether so many packages have recently left unreachable nodes that a network fault is likely. On a flapping network,
 /// further moves only prolong the outage.
 fn moves_suspended(draft: &Draft<'_>) -> bool {
+    let state = draft.state;
+    // A node whose network has worked since before the move was left because of an unhealthy every-node resource.
+    let had_network_fault = |name: &NodeName, moved: WallMillis| {
+        let node = state.node_named(name).filter(|node| !state.interfaces.contains_key(node));
+        node.and_then(|node| state.well_since.get(&node)).is_none_or(|since| since.0 + PINGS_SETTLE.0 > moved.0)
+    };
     let has_fled = |entry: &PackageEntry| {
-        let owner = entry.owner.as_ref();
-        owner.is_some_and(|o| {
-            matches!(o.why, Reason::Unreached { .. }) && !is_over(MOVE_STORM_WINDOW, o.since, draft.seen.wall)
+        entry.owner.as_ref().is_some_and(|o| {
+            matches!(&o.why, Reason::Unreached { owner, .. } if had_network_fault(owner, o.since))
+                && !is_over(MOVE_STORM_WINDOW, o.since, draft.seen.wall)
         })
     };
     let fled = draft.wanted.iter().filter(|(_, entry)| has_fled(entry)).count();
     fled >= MOVE_STORM_MIN && fled * 2 > draft.wanted.len()
+}
+
+/// Whether the network keeps the package or a companion from serving clients on `node`.
+fn is_cut_off(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
+    let mut together = std::iter::once(entry).chain(companions(state, entry));
+    together.any(|one| no_link(state, one, node).is_some() || no_ping(state, one, node).is_some())
 }
 
 /// Whether an owner that has lost its gateway keeps the package for now. When the gateway itself fails or returns, the nodes
