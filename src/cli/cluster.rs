@@ -149,6 +149,9 @@ pub(super) async fn create(client: &Client, out: &Out, verb: &ClusterInit) -> Re
     out.progress(&format!("{title} created; this node is its only voter so far"));
     wait_for_vote_of(client, out, None).await?;
     out.say("the cluster is up; it cannot tolerate a node failure until two more nodes have joined");
+    if let Some(risk) = super::virtual_machine::short_lease(client, request.profile) {
+        out.progress(&format!("hint: {risk}. To use it, {}", super::virtual_machine::REMEDY));
+    }
     if verb.no_token {
         out.value(&serde_json::json!({"cluster": joined.cluster, "node": joined.node}));
         return Ok(());

@@ -64,6 +64,7 @@ mod top;
 mod tune;
 mod two_node;
 mod ui;
+mod virtual_machine;
 pub mod witness;
 
 use std::ffi::OsString;

@@ -21,6 +21,7 @@ use self::survey::Survey;
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, count};
+use super::virtual_machine;
 
 /// `pkgctl doctor`.
 #[derive(Debug, Parser)]
@@ -70,13 +71,16 @@ pub(super) async fn doctor(client: &Client, out: &Out, verb: &Doctor) -> Result<
     let report = verb.report.as_deref().map(Report::prepare).transpose()?;
     out.progress("checking the cluster, its nodes and its packages");
     let survey = Survey::take(client, report.is_some()).await;
-    let mut findings = match &survey {
+    let mut findings: Vec<Finding> = match &survey {
         Ok(survey) => [cluster::check, packages::check, readiness::check, hosts::check]
             .iter()
             .flat_map(|check| check(survey))
             .collect(),
         Err(finding) => vec![finding.clone()],
     };
+    if let Some(risk) = survey.as_ref().ok().and_then(|it| virtual_machine::short_lease(client, it.cluster.profile)) {
+        findings.push(Finding::advice("profile", risk, virtual_machine::REMEDY));
+    }
     findings.sort_by_key(|finding: &Finding| finding.severity);
     findings.iter().for_each(|finding| out.say(&finding.text()));
     let problems = findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
