@@ -13,6 +13,7 @@ use super::containment::Schedule;
 use super::fencing::Fencer;
 use super::handovers::Handovers;
 use super::in_flight::InFlight;
+use super::infrastructure::Infrastructure;
 use super::isolation::{Isolation, LinkOnlyPeers};
 use super::keep_running::Relay;
 use super::leading::Leading;
@@ -36,9 +37,9 @@ use crate::engine::level::ProgramVersion;
 use crate::engine::planner::Note;
 use crate::engine::supervisor::{Finding, Settled};
 use crate::engine::{Command, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, Token, VoterTime};
-use crate::keeper_protocol::STEERS;
 use crate::keeper_protocol::link::KeeperEvent;
 use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, OperationOutcome, ToKeeper, UPGRADES, Welcome};
+use crate::keeper_protocol::{Hosts, STEERS};
 use crate::package::{Millis, On, PackageName, ResourceName};
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus};
 use crate::resource::inspector::Inspection;
@@ -99,6 +100,8 @@ pub(super) enum AgentEvent {
     },
     /// A round of pings has ended, with whether each address has answered.
     Pinged(Vec<(std::net::IpAddr, bool)>),
+    /// The addresses of host names.
+    Resolved(Hosts),
     /// A package's report was delivered or abandoned.
     Reported(Part),
     /// A proposal or background step has finished.
@@ -173,6 +176,7 @@ pub(super) struct EventLoop<P: Platform> {
     /// Why the keeper does not accept connections yet.
     keeper_waits: Option<String>,
     pub(super) configured: Option<Configuration>,
+    pub(super) infrastructure: Infrastructure,
     pub(super) wants_voter_up: bool,
     pub(super) keep_running: Relay,
     /// Whether this agent has caught up with a leader's commit index at least once. Until then it leaves packages
@@ -255,6 +259,7 @@ impl<P: Platform> EventLoop<P> {
             duties_computed_for: None,
             keeper_waits: None,
             configured: None,
+            infrastructure: Infrastructure::default(),
             wants_voter_up: false,
             keep_running: Relay::default(),
             current: false,
@@ -343,6 +348,7 @@ impl<P: Platform> EventLoop<P> {
                 self.last_proposal_failed = false;
                 self.reported(&part);
             }
+            AgentEvent::Resolved(hosts) => self.infrastructure.record(hosts),
             AgentEvent::Pinged(results) => self.pings.record(&results),
             AgentEvent::Finished { key, succeeded } => {
                 if key == units::KEY && !succeeded {
@@ -372,6 +378,7 @@ impl<P: Platform> EventLoop<P> {
         self.send_heartbeats(now);
         self.update_sessions(now);
         self.configure();
+        self.relay_infrastructure(now);
         self.ping();
         self.watch_absent_peer(now);
         self.report_node_state();
@@ -488,6 +495,7 @@ impl<P: Platform> EventLoop<P> {
         }
         self.keeper = Some(welcome);
         self.configured = None;
+        self.infrastructure.sent = None;
         self.keep_running = Relay::default();
         (self.peer_watch.relayed, self.peer_watch.demotion_awaited) = (LogIndex(0), None);
         self.configure();

@@ -9,9 +9,10 @@ use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
 use crate::api::types::Examined;
 use crate::engine::state::ResourceState;
-use crate::engine::{NodeId, State, steering};
+use crate::engine::{Level, NodeId, State, steering};
+use crate::package::conflict::find_conflicts;
 use crate::package::kind::{DELAY_KEY, Replicated};
-use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, conflicts, needs};
+use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, needs};
 
 /// Slightly longer than a node's timeout for each of its checks.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -174,7 +175,9 @@ fn cluster_conflicts(state: &State, package: &Package) -> Vec<Finding> {
     });
     let others = state.packages.values().map(|entry| &entry.definition);
     let routes = steering::routes_to_members(state, package);
-    own.chain(routes).chain(conflicts(package, others).iter().map(Conflict::finding)).collect()
+    own.chain(routes)
+        .chain(find_conflicts(package, others, state.level >= Level::FIFTH).iter().map(Conflict::finding))
+        .collect()
 }
 
 fn unexpected_response() -> String {

@@ -44,6 +44,7 @@ mod handovers;
 mod hook_runs;
 mod hooks;
 mod in_flight;
+mod infrastructure;
 mod interrupt;
 mod isolation;
 mod keep_running;

@@ -126,6 +126,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { true }
     }
 
+    /// The addresses of a host name; none if it cannot be resolved.
+    fn resolve(&self, _name: String) -> impl Future<Output = BTreeSet<IpAddr>> + Send {
+        async { BTreeSet::new() }
+    }
+
     /// Starts a systemd unit once the leash that ties it to the lease is open. Returns a status detail for display.
     fn unit_up(
         &self,

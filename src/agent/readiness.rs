@@ -167,8 +167,9 @@ fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
     let Some(member) = state.nodes.get(&node).filter(|_| state.level >= Level::THIRD) else { return Vec::new() };
     let is_owned = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
     let owned = state.packages.values().filter(|entry| is_owned(entry)).flat_map(|entry| needs(&entry.definition));
-    let is_exclusive =
-        |thing: &Thing| matches!(thing, Thing::FreeAddress(_) | Thing::Unmounted(_) | Thing::FreePort(_));
+    let is_exclusive = |thing: &Thing| {
+        matches!(thing, Thing::FreeAddress(_) | Thing::FreeLinkLocal(..) | Thing::Unmounted(_) | Thing::FreePort(_))
+    };
     let held: Vec<Thing> = owned.map(|need| need.thing).filter(is_exclusive).collect();
     let subject = |(package, entry): (&PackageName, &PackageEntry)| {
         let is_running = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);

@@ -16,8 +16,8 @@ use crate::engine::supervisor::{
     Action, Course, Duty, Ended, Finding, Grounds, Input, Report, Settled, Supervisor, Turn,
 };
 use crate::engine::{SessionId, Token, VoterTime};
-use crate::keeper_protocol::STEERS;
 use crate::keeper_protocol::{Exit, PAIRS, RUNS_COMMANDS, RunningKind, ToKeeper};
+use crate::keeper_protocol::{SOURCE_ADDRESSES, STEERS};
 use crate::package::kind::{Hold, Steering};
 use crate::package::{Millis, On, PackageName, ResourceName, uuid};
 use crate::raft::ProposeError;
@@ -319,6 +319,7 @@ impl<P: Platform> EventLoop<P> {
         let is_new_mount = matches!(resource.kind.hold(), Hold::Mount(mount) if mount.is_bind() || mount.is_network());
         let is_recent = is_new_mount || resource.has_address_options() || resource.kind.spec().steering().is_some();
         let needed = match is_recent {
+            _ if !resource.kind.source_for().is_empty() => SOURCE_ADDRESSES,
             _ if resource.kind.forces_unmount() => PAIRS,
             true => STEERS,
             false => RUNS_COMMANDS,

@@ -113,7 +113,11 @@ fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
             Thing::Executable(path) | Thing::Script(path) => paths.extend([path]),
             Thing::Agent { agent, .. } => paths.extend(agent.command(Verb::Start).into_iter().take(1)),
             Thing::Unit(unit) => units.extend([unit]),
-            Thing::Interface(_) | Thing::FreeAddress(_) | Thing::User(_) | Thing::Directory(_) => {}
+            Thing::Interface(_)
+            | Thing::FreeAddress(_)
+            | Thing::FreeLinkLocal(..)
+            | Thing::User(_)
+            | Thing::Directory(_) => {}
             Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) | Thing::FreePort(_) | Thing::Tun => {}
             Thing::Image(_) | Thing::Path(_) => {}
             // A checksum would let a short secret be guessed.

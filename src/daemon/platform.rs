@@ -297,6 +297,12 @@ impl Platform for HostPlatform {
         ping::answers(address, self.nonce().0).await
     }
 
+    async fn resolve(&self, name: String) -> std::collections::BTreeSet<std::net::IpAddr> {
+        use std::net::ToSocketAddrs;
+        let found = crate::blocking::run(format!("resolve {name}"), move || (name, 0).to_socket_addrs()).await;
+        found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
+    }
+
     fn node_warnings(&self) -> Vec<String> {
         self.warnings.all()
     }

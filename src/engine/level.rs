@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::reason::Reason;
 use super::replication::Change;
 use super::{Command, Profile};
+use crate::package::conflict::share_link_local;
 use crate::package::kind::Replicated;
 use crate::package::{Package, Question, Resource, Thing, uuid};
 
@@ -141,11 +142,14 @@ fn resource_level(resource: &Resource) -> Level {
 
 /// The level that a definition requires.
 fn definition_level(definition: &Package) -> Level {
-    if definition.resources.iter().any(|resource| uuid::search(&definition.resources, resource).is_some()) {
-        return Level::FOURTH;
+    let resources = &definition.resources;
+    if resources.iter().any(|one| resources.iter().any(|other| share_link_local(one, other))) {
+        return Level::FIFTH;
     }
+    let has_uuid = resources.iter().any(|resource| uuid::search(resources, resource).is_some());
+    let search = if has_uuid { Level::FOURTH } else { Level::FIRST };
     let wishes = if definition.wishes.is_default() { Level::FIRST } else { Level::SECOND };
-    definition.resources.iter().map(resource_level).max().unwrap_or_default().max(wishes)
+    definition.resources.iter().map(resource_level).max().unwrap_or_default().max(wishes).max(search)
 }
 
 /// The level that a reason requires.
@@ -275,6 +279,16 @@ mod tests {
             let stored = crate::engine::codec::encode(&package);
             assert_eq!(crate::engine::codec::decode::<Package>(&stored).unwrap(), package, "{line}");
         }
+    }
+
+    #[test]
+    fn one_link_local_address_on_two_interfaces_requires_level_five() {
+        let package = |devices: [&str; 2]| {
+            let ip = |device| format!("[[resource]]\nkind = 'ip'\naddress = 'fe80::1/64'\ndevice = '{device}'\n");
+            crate::package::parse("p", &format!("name = 'p'\nnodes = ['n']\n{}", devices.map(ip).concat()))
+        };
+        assert_eq!(definition_level(&package(["eth0", "eth1"]).unwrap()), Level::FIFTH);
+        assert!(package(["eth0", "eth0"]).is_err());
     }
 
     #[test]

@@ -20,6 +20,7 @@ const SOLICITATION: u8 = 135;
 /// Neighbour discovery requires this hop limit, which proves that no router forwarded the packet.
 const HOP_LIMIT: u8 = 255;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const ROUTER: u8 = 0x80;
 const OVERRIDE: u8 = 0x20;
 const OPTION_TARGET_MAC: [u8; 2] = [2, 1];
 
@@ -32,8 +33,17 @@ pub fn probe(ip: Ipv6Addr) -> Frame {
 
 /// Advertises `mac` for `ip` to all nodes, overriding their caches.
 pub fn announcement(mac: Mac, ip: Ipv6Addr) -> Frame {
+    advertisement(mac, ip, OVERRIDE)
+}
+
+/// An [`announcement`] by a router. Without the flag, hosts delete their routes through `ip` (RFC 4861, section 7.2.5).
+pub(crate) fn router_announcement(mac: Mac, ip: Ipv6Addr) -> Frame {
+    advertisement(mac, ip, ROUTER | OVERRIDE)
+}
+
+fn advertisement(mac: Mac, ip: Ipv6Addr, flags: u8) -> Frame {
     let option = [&OPTION_TARGET_MAC[..], &mac.0].concat();
-    frame(ip, ALL_NODES, [ADVERTISEMENT, OVERRIDE], ip, &option)
+    frame(ip, ALL_NODES, [ADVERTISEMENT, flags], ip, &option)
 }
 
 /// The advertised hardware address, if the packet is an advertisement for `ip`. It defaults to `from`, the frame's

@@ -116,9 +116,11 @@ async fn check_need(need: &Need) -> Examination {
             result => result.err(),
         },
         Thing::Agent { agent, is_complete } => return agent_and_parameters(need, agent, *is_complete).await,
-        Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::Script(_) => {
-            check_on_thread(need).await
-        }
+        Thing::Interface(_)
+        | Thing::FreeAddress(_)
+        | Thing::FreeLinkLocal(..)
+        | Thing::Executable(_)
+        | Thing::Script(_) => check_on_thread(need).await,
         Thing::User(_) | Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => check_on_thread(need).await,
         Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => check_on_thread(need).await,
         Thing::Image(name) => match image::id(name).await {
@@ -149,7 +151,11 @@ async fn readable(path: &str) -> Result<String, Problem> {
 /// Whether a finding is certain to fail a start. Findings about scripts and agents are only heuristic.
 fn is_needed_to_start(thing: &Thing) -> bool {
     match thing {
-        Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => true,
+        Thing::Interface(_)
+        | Thing::FreeAddress(_)
+        | Thing::FreeLinkLocal(..)
+        | Thing::Executable(_)
+        | Thing::User(_) => true,
         Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => true,
         Thing::Secret(_) | Thing::Certificates(_) | Thing::FreePort(_) | Thing::Tun => true,
         Thing::Image(_) | Thing::Path(_) => true,
@@ -247,7 +253,7 @@ fn check_blocking(thing: &Thing) -> Result<(), Problem> {
         Thing::Path(path) if !Path::new(path).exists() => {
             problem(format!("{path} does not exist"), "create it on that node, or correct the path")
         }
-        Thing::FreeAddress(address) => match interface_with(*address) {
+        Thing::FreeAddress(address) | Thing::FreeLinkLocal(address, _) => match interface_with(*address, thing) {
             Some(interface) => Err((
                 format!("{address} is already on {interface}, and pkgctl did not add it"),
                 format!(
@@ -319,8 +325,11 @@ fn mounted(path: &str) -> Option<Mounted> {
 }
 
 /// The name of the interface that has `address`.
-fn interface_with(address: IpAddr) -> Option<String> {
-    getifaddrs().ok()?.find(|one| one.address.and_then(ip_of) == Some(address)).map(|one| one.interface_name)
+fn interface_with(address: IpAddr, thing: &Thing) -> Option<String> {
+    let having = getifaddrs().ok()?.filter(|one| one.address.and_then(ip_of) == Some(address));
+    having
+        .map(|one| one.interface_name)
+        .find(|name| !matches!(thing, Thing::FreeLinkLocal(_, device) if device != name))
 }
 
 fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {

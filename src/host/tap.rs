@@ -111,6 +111,13 @@ impl Tap {
         mac.map(|mac| Mac(*mac)).ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
     }
 
+    /// The setting from which the kernel derives the Router flag of its own advertisements.
+    fn forwards_ipv6(&self) -> bool {
+        let Ok(name) = nix::net::if_::if_indextoname(self.index) else { return false };
+        let path = format!("/proc/sys/net/ipv6/conf/{}/forwarding", name.to_string_lossy());
+        std::fs::read_to_string(path).is_ok_and(|value| value.trim() != "0")
+    }
+
     /// Sends the duplicate address probe.
     pub fn probe(&self) -> io::Result<()> {
         match self.ip {
@@ -127,6 +134,7 @@ impl Tap {
         let mac = self.mac()?;
         let frames = match self.ip {
             IpAddr::V4(ip) => arp::announcements(mac, ip).to_vec(),
+            IpAddr::V6(ip) if self.forwards_ipv6() => vec![nd::router_announcement(mac, ip)],
             IpAddr::V6(ip) => vec![nd::announcement(mac, ip)],
         };
         sender.send_before(until, |socket| frames.iter().try_for_each(|frame| self.send_by(socket, frame)))

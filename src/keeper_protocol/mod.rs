@@ -24,7 +24,7 @@ pub use crate::resource::port::AddressStep;
 pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 
 /// Version of this protocol.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 /// Oldest version that is served.
 pub const OLDEST_VERSION: u32 = 1;
 /// The first version that supports [`Op::Run`].
@@ -38,8 +38,13 @@ pub(crate) const EXTENDS_LEASES: u32 = 4;
 pub(crate) const STEERS: u32 = 5;
 /// The first version that supports two-node mode and `force_unmount`.
 pub(crate) const PAIRS: u32 = 6;
+/// The first version that supports `source_for`.
+pub(crate) const SOURCE_ADDRESSES: u32 = 7;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
+
+/// Host names or literal addresses, each with the addresses that it resolves to.
+pub(crate) type Hosts = BTreeMap<String, BTreeSet<IpAddr>>;
 
 /// Agent to keeper.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -91,6 +96,9 @@ pub enum ToKeeper {
         id: u64,
         op: Op,
     },
+    /// The storage servers and fence devices, to which `source_for` does not apply. A host that is listed without addresses
+    /// keeps its previous ones. Requires version 7.
+    Infrastructure(Hosts),
 }
 
 /// The node's identity, keys and peers.

@@ -28,6 +28,8 @@ pub enum Claim {
     Port(u16),
     /// The destination of a route.
     Route(IpNet),
+    /// A destination in `source_for`, and every network in it.
+    Source(IpNet),
 }
 
 impl Claim {
@@ -37,6 +39,11 @@ impl Claim {
             (Claim::Mount(one), Claim::Mount(other)) => nest(one, other),
             (Claim::Volumes(group), Claim::Device(device)) | (Claim::Device(device), Claim::Volumes(group)) => {
                 has_volume(group, device)
+            }
+            (Claim::Source(one), Claim::Source(other)) => one.contains(other) || other.contains(one),
+            // The route would lose its own source.
+            (Claim::Source(network), Claim::Route(to)) | (Claim::Route(to), Claim::Source(network)) => {
+                network.contains(to)
             }
             _ => self == other,
         }
@@ -51,6 +58,7 @@ impl Claim {
             Claim::Unit(_) => "unit",
             Claim::Port(_) => "port",
             Claim::Route(_) => "route",
+            Claim::Source(_) => "`source_for` destination",
         }
     }
 
@@ -64,6 +72,7 @@ impl Claim {
             Claim::Unit(_) => "unit",
             Claim::Port(_) => "port",
             Claim::Route(_) => "routes",
+            Claim::Source(_) => "source_for",
         }
     }
 }
@@ -73,7 +82,7 @@ impl fmt::Display for Claim {
         match self {
             Claim::Address(address) => address.fmt(f),
             Claim::Port(port) => port.fmt(f),
-            Claim::Route(to) => to.fmt(f),
+            Claim::Route(to) | Claim::Source(to) => to.fmt(f),
             Claim::Device(name) | Claim::Volumes(name) | Claim::Mount(name) | Claim::Unit(name) => name.fmt(f),
         }
     }
@@ -113,6 +122,9 @@ impl Conflict {
 
     fn relation(&self) -> String {
         let (claim, taken, word) = (&self.claim, &self.taken, self.claim.word());
+        if claim != taken && [claim, taken].iter().any(|one| matches!(one, Claim::Source(_))) {
+            return format!("overlaps {taken}, the {} of", taken.word());
+        }
         if !self.is_nested() {
             return format!("is already the {word} of");
         }
@@ -141,17 +153,30 @@ fn nest(one: &str, other: &str) -> bool {
 /// Every conflict of a package with others, in the order of its resources. An earlier definition of the same package
 /// among the others does not count.
 pub fn conflicts<'p>(package: &Package, others: impl IntoIterator<Item = &'p Package>) -> Vec<Conflict> {
+    find_conflicts(package, others, true)
+}
+
+/// [`conflicts`]. Before cluster level 5, `per_link` is false: a link-local address is unique across all interfaces.
+pub(crate) fn find_conflicts<'p>(
+    package: &Package,
+    others: impl IntoIterator<Item = &'p Package>,
+    per_link: bool,
+) -> Vec<Conflict> {
     let others: Vec<&Package> = others.into_iter().filter(|other| other.name != package.name).collect();
     let mut found = Vec::new();
     for (resource, claim) in claims(package) {
+        let is_scoped = per_link && matches!(claim, Claim::Address(_));
+        let clashes = |(other, taken): &(&Resource, Claim)| {
+            claim.clashes(taken) && !(is_scoped && share_link_local(resource, other))
+        };
         for other in &others {
             // Both a lun and its filesystem can claim a device; report only the first.
-            let clash = claims(other).into_iter().find(|(_, taken)| claim.clashes(taken));
+            let clash = claims(other).into_iter().find(clashes);
             found.extend(clash.map(|(other_resource, taken)| Conflict {
                 claim: claim.clone(),
-                resource: resource.clone(),
+                resource: resource.name.clone(),
                 other: other.name.clone(),
-                other_resource: other_resource.clone(),
+                other_resource: other_resource.name.clone(),
                 taken,
             }));
         }
@@ -159,9 +184,15 @@ pub fn conflicts<'p>(package: &Package, others: impl IntoIterator<Item = &'p Pac
     found
 }
 
-fn claims(package: &Package) -> Vec<(&ResourceName, Claim)> {
+/// Whether both have the same link-local address, on different interfaces.
+pub(crate) fn share_link_local(one: &Resource, other: &Resource) -> bool {
+    let both = one.kind.hold().address().zip(other.kind.hold().address());
+    both.is_some_and(|(one, other)| one.address == other.address && !one.collides_with(other))
+}
+
+fn claims(package: &Package) -> Vec<(&Resource, Claim)> {
     let all = package.resources.iter().map(|resource| (resource, resource.kind.spec().claims()));
-    all.flat_map(|(resource, claims)| claims.into_iter().map(|claim| (&resource.name, claim))).collect()
+    all.flat_map(|(resource, claims)| claims.into_iter().map(move |claim| (resource, claim))).collect()
 }
 
 /// A package's floating addresses, each with its resource.
@@ -204,6 +235,35 @@ mod tests {
         let taken = [package("b", &["fd00::1/64"]), package("c", &["fd00:0::1/64"])];
         let others: Vec<_> = conflicts(&package("a", &["fd00::1/64"]), &taken).into_iter().map(|c| c.other).collect();
         assert_eq!(others.iter().map(PackageName::as_str).collect::<Vec<_>>(), ["b", "c"]);
+    }
+
+    fn with_keys(name: &str, keys: &str) -> Package {
+        parse(name, &format!("name = '{name}'\nnodes = ['n1']\n[[resource]]\nkind = 'ip'\n{keys}")).unwrap()
+    }
+
+    #[test]
+    fn a_link_local_address_conflicts_only_on_its_interface() {
+        let gateway = with_keys("a", "address = 'fe80::1/64'\ndevice = 'eth0'");
+        for (device, expected) in [("device = 'eth1'", 0), ("device = 'eth0'", 1), ("", 1)] {
+            let other = with_keys("b", &format!("address = 'fe80::1/64'\n{device}"));
+            assert_eq!(conflicts(&gateway, [&other]).len(), expected, "{device}");
+            assert_eq!(find_conflicts(&gateway, [&other], false).len(), 1, "{device}");
+        }
+    }
+
+    #[test]
+    fn a_destination_has_its_source_in_one_package() {
+        let relay = with_keys("a", "address = '10.0.0.1/24'\nsource_for = ['10.20.0.0/16']");
+        for (keys, expected) in [
+            ("source_for = ['10.20.0.0/16']", 1),
+            ("source_for = ['0.0.0.0/0']", 1),
+            ("source_for = ['10.21.0.0/16']", 0),
+            ("routes = [{ to = '10.20.1.0/24' }]", 1),
+            ("routes = [{ to = '0.0.0.0/0' }]", 0),
+        ] {
+            let other = with_keys("b", &format!("address = '10.0.0.2/24'\n{keys}"));
+            assert_eq!([conflicts(&relay, [&other]).len(), conflicts(&other, [&relay]).len()], [expected; 2], "{keys}");
+        }
     }
 
     fn stored(name: &str, device: &str, mount: &str) -> Package {

@@ -59,6 +59,8 @@ pub enum Thing {
     Image(String),
     /// A file or directory.
     Path(String),
+    /// [`Thing::FreeAddress`] for a link-local address, on the named interface only.
+    FreeLinkLocal(IpAddr, String),
 }
 
 /// A problem that a node found while checking a definition.
@@ -136,7 +138,7 @@ impl Need {
             Thing::Secret(path) | Thing::Certificates(path) | Thing::Path(path) => Some(path),
             Thing::Interface(_) | Thing::FreeAddress(_) | Thing::FreePort(_) | Thing::Tun | Thing::User(_) => None,
             Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) => None,
-            Thing::Unit(_) | Thing::Agent { .. } | Thing::Image(_) => None,
+            Thing::Unit(_) | Thing::Agent { .. } | Thing::Image(_) | Thing::FreeLinkLocal(..) => None,
         }
     }
 
@@ -188,6 +190,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
                 }
                 Thing::Interface(_)
                 | Thing::FreeAddress(_)
+                | Thing::FreeLinkLocal(..)
                 | Thing::FreePort(_)
                 | Thing::Tun
                 | Thing::Image(_)

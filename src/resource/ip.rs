@@ -9,8 +9,8 @@ use crate::package::IpResource;
 /// # Errors
 /// The interface is missing, or a lease rule refused the operation.
 pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
-    let (place, vacated, options) = (target.place(), target.vacated, target.resource.kind.ip_options());
-    match options {
+    let (place, vacated, options) = (target.place(), target.vacated, target.resource.kind.keeper_ip_options());
+    match &options {
         Some(options) => host.ip_take(place, ip.clone(), options.clone(), AddressStep::Set { vacated }).await?,
         None => host.ip_set(place, ip.clone(), vacated).await?,
     }
@@ -23,8 +23,8 @@ pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Resul
 /// # Errors
 /// Another host uses the address (the error names its MAC), or a lease rule refused the operation.
 pub async fn open<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
-    match target.resource.kind.ip_options() {
-        Some(options) => host.ip_take(target.place(), ip.clone(), options.clone(), AddressStep::Open).await?,
+    match target.resource.kind.keeper_ip_options() {
+        Some(options) => host.ip_take(target.place(), ip.clone(), options, AddressStep::Open).await?,
         None => host.ip_up(target.place(), ip.clone()).await?,
     }
     Ok(describe(ip))

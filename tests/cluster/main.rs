@@ -10,6 +10,7 @@
 #[macro_use]
 extern crate lab_test;
 
+mod address_defence;
 mod address_options;
 mod addresses;
 mod agents;
@@ -79,6 +80,7 @@ mod retries;
 mod secrets;
 mod serving;
 mod shutdowns;
+mod source_address;
 mod standalone;
 mod status_codes;
 mod status_listener;

@@ -9,7 +9,8 @@ use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::steering;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, Token, wording};
-use crate::package::{Finding, NodeName, On, Package, PackageName, addresses, conflicts};
+use crate::package::conflict::find_conflicts;
+use crate::package::{Finding, NodeName, On, Package, PackageName};
 
 /// Stores a new definition, halted, or replaces one at a given revision.
 pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<LogIndex>) -> Result<Reply, Rejected> {
@@ -167,9 +168,13 @@ fn check_resources(definition: &Package, problems: &mut Vec<String>) {
 }
 
 fn check_addresses(step: &Step, definition: &Package, problems: &mut Vec<String>) {
-    let mut own = BTreeSet::new();
-    for (resource, address) in addresses(definition) {
-        if !own.insert(address) {
+    let per_link = step.state.level >= Level::FIFTH;
+    let own: Vec<_> =
+        definition.resources.iter().filter_map(|one| Some((&one.name, one.kind.hold().address()?))).collect();
+    for (at, (resource, ip)) in own.iter().enumerate() {
+        let address = ip.address;
+        if own[..at].iter().any(|(_, other)| if per_link { other.collides_with(ip) } else { other.address == address })
+        {
             problems.push(format!("package '{}' has the address {address} twice", definition.name));
         }
         if let Some(node) = step.state.node_at(address) {
@@ -182,7 +187,7 @@ fn check_addresses(step: &Step, definition: &Package, problems: &mut Vec<String>
     }
     problems.extend(steering::routes_to_members(step.state, definition).iter().map(Finding::with_remedy));
     let others = step.state.packages.values().map(|entry| &entry.definition);
-    problems.extend(conflicts(definition, others).iter().map(ToString::to_string));
+    problems.extend(find_conflicts(definition, others, per_link).iter().map(ToString::to_string));
 }
 
 /// Deletes a package that is halted and unowned.

@@ -18,9 +18,11 @@ pub(crate) async fn start_blocker(need: &Need) -> Option<Finding> {
             Thing::Agent { agent, .. } => executable(agent.command(Verb::Probe).into_iter().next()?).await,
             Thing::Secret(path) | Thing::Certificates(path) => readable(path).await.err(),
             Thing::VolumeGroup(_) | Thing::Image(_) => None,
-            Thing::Interface(_) | Thing::FreeAddress(_) | Thing::Executable(_) | Thing::User(_) => {
-                check_on_thread(need).await
-            }
+            Thing::Interface(_)
+            | Thing::FreeAddress(_)
+            | Thing::FreeLinkLocal(..)
+            | Thing::Executable(_)
+            | Thing::User(_) => check_on_thread(need).await,
             Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => check_on_thread(need).await,
             Thing::FreePort(_) | Thing::Tun | Thing::Path(_) => check_on_thread(need).await,
         }

@@ -5,6 +5,7 @@
 //!
 //! - [`socket`]: requests with an acknowledgement, dumps, subscriptions, batches.
 //! - [`route`]: links and addresses. [`subnet`]: their subnet routes.
+//! - `source`: the routing table and rules that select a floating source address.
 //! - [`secondaries`]: keeps secondary addresses when a primary is removed.
 //! - [`watch`]: change notifications.
 //! - [`nft`]: the rules and elements of the address guard.
@@ -15,6 +16,7 @@ pub mod route;
 pub mod secondaries;
 pub mod sock_diag;
 pub mod socket;
+pub(crate) mod source;
 pub mod subnet;
 pub mod watch;
 

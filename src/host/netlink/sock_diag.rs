@@ -33,6 +33,14 @@ pub struct Destroyed {
 /// # Errors
 /// When the kernel cannot list sockets or lacks SOCK_DESTROY (CONFIG_INET_DIAG_DESTROY).
 pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
+    destroy_scoped_sockets(&of.iter().map(|address| (*address, 0)).collect::<Vec<_>>())
+}
+
+/// An address, and the index of the interface to which its sockets are bound, or 0 for any.
+pub(crate) type Scoped = (IpAddr, u32);
+
+/// [`destroy_sockets`] for addresses that may be link-local.
+pub(crate) fn destroy_scoped_sockets(of: &[Scoped]) -> Result<Destroyed, NetlinkError> {
     let mut socket = Socket::open(Protocol::SockDiag)?;
     let mut done = Destroyed::default();
     let mut found: Vec<(u8, InetResponse)> = Vec::new();
@@ -42,7 +50,8 @@ pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
     }
     for (protocol, listed) in found {
         let (family, id) = (listed.header.family, listed.header.socket_id);
-        if !of.contains(&id.source_address.to_canonical()) {
+        let address = id.source_address.to_canonical();
+        if !of.contains(&(address, 0)) && !of.contains(&(address, id.interface_id)) {
             continue;
         }
         let message =

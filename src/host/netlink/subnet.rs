@@ -172,7 +172,7 @@ impl Route {
         Ok(())
     }
 
-    fn delete(&mut self, what: &str, message: RouteMessage) -> Result<(), NetlinkError> {
+    pub(super) fn delete(&mut self, what: &str, message: RouteMessage) -> Result<(), NetlinkError> {
         match self.request(what, RouteNetlinkMessage::DelRoute(message), 0) {
             Err(e) if matches!(e.refusal(), Some(Errno::ESRCH | Errno::ENODEV)) => Ok(()),
             other => other,

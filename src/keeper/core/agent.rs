@@ -6,7 +6,7 @@ use super::ports::{Effect, Now};
 use super::{Core, operations};
 use crate::engine::HolderTime;
 use crate::engine::lease::Learn;
-use crate::keeper_protocol::{Configuration, FromKeeper, OLDEST_VERSION, ToKeeper, VERSION, Welcome};
+use crate::keeper_protocol::{Configuration, FromKeeper, Hosts, OLDEST_VERSION, ToKeeper, VERSION, Welcome};
 use crate::package::Millis;
 
 #[derive(Clone, Debug)]
@@ -66,6 +66,7 @@ impl Core {
                 }
             }
             ToKeeper::TwoNode { on, index } => self.two_node = self.two_node.max(Some((index, on))),
+            ToKeeper::Infrastructure(hosts) => self.set_infrastructure(hosts),
             ToKeeper::Alive => self.agent.last_alive = now.holder,
             ToKeeper::Retire { why } => self.retire(why, now),
             ToKeeper::Upgrade => self.out.push(Effect::Upgrade),
@@ -143,8 +144,27 @@ impl Core {
         }
     }
 
+    fn set_infrastructure(&mut self, mut hosts: Hosts) {
+        for (host, addresses) in hosts.iter_mut().filter(|(_, addresses)| addresses.is_empty()) {
+            *addresses = self.infrastructure.get(host).cloned().unwrap_or_default();
+        }
+        if hosts == self.infrastructure {
+            return;
+        }
+        self.infrastructure = hosts;
+        // The driver reads `Core::infrastructure` whenever it applies the configuration, which lists the members.
+        if let Some(configuration) = &self.configuration {
+            self.out.push(Effect::Configure(Box::new(configuration.clone())));
+        }
+    }
+
     fn learn(&mut self, step: Learn, now: Now) {
+        let known = self.knowledge.index;
         if self.knowledge.learn(step) {
+            // A node registers a new session once the resources of its previous one are gone.
+            if self.knowledge.sessions.last_key_value().is_some_and(|(session, _)| session.0 > known.0) {
+                self.node_returned(now.holder);
+            }
             self.collections.learn(&self.knowledge);
             let notices = self.voter.due(&self.knowledge, now.voter);
             self.forward_notices(notices);

@@ -25,6 +25,7 @@ impl Core {
             }
             return;
         }
+        self.detect_stale_holder(&message, now.holder);
         self.deliver(from, message, now);
     }
 

@@ -10,6 +10,7 @@
 //! - `tokens`: fencing token checks (rule 20).
 //! - `agent`, `operations`: the agent's messages and requests.
 //! - `messages`, `survey`: messages from other keepers, and queries to them.
+//! - `returns`: announces the addresses again when another node returns.
 //! - `due`: time-driven work. `watchdog`: when to pet the machine's watchdog.
 //! - `snapshot`: the state that survives an in-place upgrade.
 //!
@@ -31,6 +32,7 @@ mod outbox;
 mod own_session;
 mod ports;
 mod program;
+mod returns;
 mod runs;
 mod snapshot;
 mod storage;
@@ -46,7 +48,7 @@ pub use ports::{
     AddressEvent, Effect, Enforcement, Input, Now, ProgramEvent, Settings, StorageEvent, WatchdogEvent, WatchdogOrder,
 };
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -63,7 +65,7 @@ use self::voter::Voter;
 use self::watchdog::Watchdog;
 use crate::engine::lease::{Knowledge, Message};
 use crate::engine::{HolderTime, LogIndex, NodeId};
-use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView};
+use crate::keeper_protocol::{Configuration, FromKeeper, Hosts, LeaseView};
 use crate::package::Millis;
 
 /// The state of one keeper process.
@@ -96,6 +98,10 @@ pub struct Core {
     apart: BTreeMap<NodeId, HolderTime>,
     /// When another node last pinged this keeper.
     last_pinged: Option<HolderTime>,
+    /// When a returning node last caused announcements.
+    last_return: Option<HolderTime>,
+    /// See [`ToKeeper::Infrastructure`](crate::keeper_protocol::ToKeeper::Infrastructure).
+    infrastructure: Hosts,
     out: Outbox,
     /// Messages from this node to itself, because a keeper also votes on its own lease.
     loopback: VecDeque<Message>,
@@ -124,6 +130,8 @@ impl Core {
             contested: BTreeMap::new(),
             apart: BTreeMap::new(),
             last_pinged: None,
+            last_return: None,
+            infrastructure: Hosts::new(),
             out: Outbox::default(),
             loopback: VecDeque::new(),
             settings,
@@ -183,6 +191,17 @@ impl Core {
     /// What the keeper knows of the log.
     pub fn knowledge(&self) -> &Knowledge {
         &self.knowledge
+    }
+
+    /// When the latest granted renewal was sent. `None` without a lease.
+    pub(crate) fn renewed_at(&self) -> Option<HolderTime> {
+        self.own_session.renewed_at()
+    }
+
+    /// The members, storage servers and fence devices, which this node must reach without a lease.
+    pub(crate) fn infrastructure(&self) -> BTreeSet<IpAddr> {
+        let peers = self.configuration.iter().flat_map(|configuration| configuration.peers.values().flatten());
+        peers.map(std::net::SocketAddr::ip).chain(self.infrastructure.values().flatten().copied()).collect()
     }
 
     /// This node's id, once configured.

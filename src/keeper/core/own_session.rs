@@ -245,6 +245,11 @@ impl OwnSession {
         }
     }
 
+    /// See [`Holder::renewed_at`].
+    pub fn renewed_at(&self) -> Option<HolderTime> {
+        if let Stage::Held(held) = &self.stage { held.holder.renewed_at() } else { None }
+    }
+
     /// Returns the expiry time if it has advanced enough to be propagated, and records it as propagated.
     pub fn advance(&mut self) -> Option<HolderTime> {
         let Stage::Held(held) = &mut self.stage else { return None };

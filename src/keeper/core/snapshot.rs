@@ -18,7 +18,7 @@ use crate::engine::lease::Knowledge;
 use crate::engine::lease::extension::Extension;
 use crate::engine::{HolderTime, LogIndex, Nonce, SessionId, Token};
 use crate::keeper::storage::Task;
-use crate::keeper_protocol::{Ceiling, Configuration, Place};
+use crate::keeper_protocol::{Ceiling, Configuration, Hosts, Place};
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 
@@ -36,6 +36,8 @@ pub struct Snapshot {
     extension: Option<Extension>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     two_node: Option<(LogIndex, bool)>,
+    #[serde(default, skip_serializing_if = "Hosts::is_empty")]
+    infrastructure: Hosts,
     /// Sessions up to this one have ended.
     ended: SessionId,
     voter: Voter,
@@ -108,6 +110,7 @@ impl Core {
             session: self.own_session.held_session(),
             extension: Some(self.own_session.extension()).filter(|extension| extension.order.is_some()),
             two_node: self.two_node,
+            infrastructure: self.infrastructure.clone(),
             ended: self.own_session.ended(),
             voter: self.voter.clone(),
             released: self.tokens.released().clone(),
@@ -126,6 +129,7 @@ impl Core {
             session,
             extension,
             two_node,
+            infrastructure,
             ended,
             voter,
             released,
@@ -141,6 +145,7 @@ impl Core {
             holdings: Holdings::resume(leased, unleased),
             runs: Runs::after(last_run),
             two_node,
+            infrastructure,
             knowledge,
             voter,
             ..Self::new(Settings { nonce, ..settings }, now)

@@ -4,6 +4,7 @@ mod any_order;
 mod keep_running;
 mod lease;
 mod programs;
+mod returns;
 mod shutdown;
 mod start_queue;
 mod storages;

@@ -1,6 +1,7 @@
 //! Translates the core's effects into orders for the address worker, and the worker's events into inputs.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use crate::engine::HolderTime;
@@ -70,6 +71,20 @@ impl Addresses {
     pub fn set_lease(&self, until: Option<HolderTime>, ttl: Millis) {
         // Without a worker there is no element to be extended.
         let _ = self.order(Order::SetLease(until.map(|until| Lease { until, ttl })));
+    }
+
+    /// Passes on when the latest granted renewal was sent.
+    pub fn set_renewed_at(&self, sent: Option<HolderTime>) {
+        if let Addresses::Guarded(worker) = self {
+            worker.set_renewed_at(sent.unwrap_or_default());
+        }
+    }
+
+    /// Sets the hosts whose traffic keeps this node's own source address.
+    pub fn set_infrastructure(&self, hosts: BTreeSet<IpAddr>) {
+        if let Addresses::Guarded(worker) = self {
+            worker.set_infrastructure(hosts);
+        }
     }
 
     fn order(&self, order: Order) -> Result<(), String> {

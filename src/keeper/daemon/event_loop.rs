@@ -280,6 +280,7 @@ impl Daemon {
                 self.carry_out(effect);
             }
         }
+        self.addresses.set_renewed_at(self.core.renewed_at());
     }
 
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -297,6 +298,7 @@ impl Daemon {
             }
             Effect::Configure(configuration) => {
                 self.addresses.watch(configuration.devices.clone());
+                self.addresses.set_infrastructure(self.core.infrastructure());
                 self.partitions.configure(configuration.profile.ttl().duration());
                 if self.links.configure(*configuration) {
                     self.bind();

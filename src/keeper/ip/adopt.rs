@@ -1,15 +1,13 @@
 //! Adopts active addresses after an in-place upgrade, without probing for duplicates. They stay reachable, because the
 //! previous binary's element lasts until this worker replaces it.
 
-use std::collections::BTreeMap;
-
 use super::announcing::Announcing;
 use super::guard_lock::GuardLock;
 use super::links::RestoreLimit;
 use super::start::use_send_only_tap;
 use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{BatchError, Path, Seat, Shape};
-use crate::host::netlink::route::Link;
+use crate::host::netlink::route::{Address, Link, host_prefix};
 use crate::keeper_protocol::Place;
 use crate::package::IpResource;
 
@@ -23,10 +21,10 @@ impl Worker {
             return;
         }
         let there = self.route.addresses().unwrap_or_default();
-        let there: BTreeMap<_, _> = there.iter().map(|address| (address.ip, address.index)).collect();
+        let all: Vec<IpResource> = addresses.iter().map(|(_, ip)| ip.clone()).collect();
         let (now, mut next) = (self.now(), Shape::default());
         for (place, mut ip) in addresses {
-            let link = there.get(&ip.address).and_then(|index| self.interfaces.at(*index)).cloned();
+            let link = self.current_link(&ip, &all, &there).cloned();
             let phase =
                 if link.is_some() { Phase::Up(Announcing::begin(now)) } else { Phase::Detached { until: None } };
             if let Some(subnet) = ip.interface_subnet() {
@@ -64,6 +62,16 @@ impl Worker {
             Ok(()) => self.reconcile(),
             Err(why) => self.lapse_all(&why),
         }
+    }
+
+    /// The interface that has the address, which may have been renamed. A link-local address can be on several.
+    fn current_link(&self, ip: &IpResource, adopted: &[IpResource], there: &[Address]) -> Option<&Link> {
+        let is_floating = |address: &Address| !ip.is_link_local() || address.prefix == host_prefix(address.ip);
+        let instances = there.iter().filter(|address| address.ip == ip.address && is_floating(address));
+        let mut links = instances.filter_map(|address| self.interfaces.at(address.index));
+        let is_named =
+            |link: &Link| adopted.iter().any(|other| other.address == ip.address && other.device == link.name);
+        links.clone().find(|link| link.name == ip.device).or_else(|| links.find(|link| !is_named(link)))
     }
 
     /// Keeps the existing ruleset, so that no packet is dropped. A ruleset that differs from this version's is rebuilt,

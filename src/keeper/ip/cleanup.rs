@@ -8,7 +8,9 @@ use super::guard_lock::GuardLock;
 use super::worker::Worker;
 use crate::host::netlink::nft::{BatchError, Shape, element};
 use crate::host::netlink::route::Address;
-use crate::host::netlink::sock_diag::destroy_sockets;
+use crate::host::netlink::sock_diag::destroy_scoped_sockets;
+use crate::host::netlink::source;
+use crate::package::kind::ip::is_link_local;
 
 impl Worker {
     /// Removes everything with pkgctl's names or marks, including this keeper's own addresses.
@@ -50,9 +52,12 @@ impl Worker {
             Err(e) => Err(format!("cannot list nftables rules left by a previous keeper: {e}")),
             Ok(tables) => self.block_all(&tables).map(|()| tables),
         };
+        // The guard drops whatever these rules send from a leftover address.
+        let rules = self.route.delete_source_rules(&source::FAMILIES);
         let mut deleted = Ok(());
         if !left.is_empty() {
-            let _ = destroy_sockets(&left.iter().map(|address| address.ip).collect::<Vec<_>>());
+            let scoped = |address: &Address| (address.ip, if is_link_local(address.ip) { address.index } else { 0 });
+            let _ = destroy_scoped_sockets(&left.iter().map(scoped).collect::<Vec<_>>());
         }
         for address in &left {
             let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
@@ -61,6 +66,7 @@ impl Worker {
             }
         }
         deleted?;
+        rules.map_err(|e| format!("cannot remove routing rules left by a previous keeper: {e}"))?;
         self.route.delete_our_routes().map_err(|e| format!("cannot remove routes left by a previous keeper: {e}"))?;
         if !tables?.is_empty() {
             self.nft.commit(&Shape::default().build()).map_err(|e| unclean(&e))?;

@@ -1,5 +1,7 @@
-//! Detects other machines that claim an active address, and keeps probing so that a conflict is reported for as long as
-//! it lasts.
+//! Detects other machines that claim an active address, defends the address, and keeps probing so that a conflict is reported for
+//! as long as it lasts.
+//!
+//! A claim is reported only after a later renewal. Without one, this node may be the former owner and the claimant the rightful one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -44,7 +46,10 @@ impl ConflictWatch {
 /// Another machine's claim to an address that is up here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Conflict {
-    by: Mac,
+    /// The reported claimant.
+    by: Option<Mac>,
+    /// The first claim since the last report.
+    unconfirmed: Option<(Mac, HolderTime)>,
     heard: HolderTime,
     probed: HolderTime,
 }
@@ -52,7 +57,19 @@ pub(super) struct Conflict {
 impl Conflict {
     /// Records a claim received at `now`.
     pub fn heard(before: Option<Self>, by: Mac, now: HolderTime) -> Self {
-        Self { by, heard: now, probed: before.map_or(now, |before| before.probed) }
+        let before = before.unwrap_or(Self { by: None, unconfirmed: None, heard: now, probed: now });
+        Self { unconfirmed: before.unconfirmed.or(Some((by, now))), heard: now, ..before }
+    }
+
+    pub fn unconfirmed_since(self) -> Option<HolderTime> {
+        self.unconfirmed.map(|(_, since)| since)
+    }
+
+    /// Returns the claimant, if its claim precedes the renewal.
+    fn confirm(&mut self, renewed_at: HolderTime) -> Option<Mac> {
+        let (by, _) = self.unconfirmed.take_if(|(_, since)| *since < renewed_at)?;
+        self.by = Some(by);
+        self.by
     }
 
     /// When the next probe is due or the conflict times out.
@@ -84,19 +101,35 @@ impl Worker {
                 && matches!(held.phase, Phase::Up(_))
                 && held.tap.as_ref().is_some_and(|tap| tap.is_own(claimant, from).is_ok_and(|is_own| !is_own))
         };
-        let Some((place, held)) = self.held.iter_mut().find(|(_, held)| is_claimed(held)) else { return };
+        let Some(held) = self.held.values_mut().find(|held| is_claimed(held)) else { return };
         held.conflict = Some(Conflict::heard(held.conflict, claimant, now));
-        if held.conflict_noted.is_some_and(|noted| now.since(noted) < CONFLICT_NOTES_EVERY) {
-            return;
+        if let Phase::Up(announcing) = &mut held.phase {
+            announcing.defend(now);
         }
-        held.conflict_noted = Some(now);
-        let text = format!(
-            "address conflict: the machine with hardware address {claimant} claims {ip} on {device}, which belongs to \
-             this package; clients may reach either machine. Remove the address from that machine",
-            device = held.link.name,
-        );
-        let package = place.package.clone();
-        self.note(Some(&package), text);
+    }
+
+    /// Logs the claims after which the lease was renewed, and lets them be reported.
+    pub fn confirm_conflicts(&mut self) {
+        let now = self.now();
+        let renewed_at = self.renewed_at();
+        let mut notes = Vec::new();
+        for (place, held) in &mut self.held {
+            let Some(claimant) = held.conflict.as_mut().and_then(|it| it.confirm(renewed_at)) else { continue };
+            if held.conflict_noted.is_some_and(|noted| now.since(noted) < CONFLICT_NOTES_EVERY) {
+                continue;
+            }
+            held.conflict_noted = Some(now);
+            let text = format!(
+                "address conflict: the machine with hardware address {claimant} claims {ip} on {device}, which belongs \
+                 to this package; announcing it again. If this continues, remove the address from that machine",
+                ip = held.ip.address,
+                device = held.link.name,
+            );
+            notes.push((place.package.clone(), text));
+        }
+        for (package, text) in notes {
+            self.note(Some(&package), text);
+        }
     }
 
     /// Sends the probes that are due, and clears conflicts that have timed out.
@@ -115,7 +148,7 @@ impl Worker {
 
     /// Reports the set of conflicts if it has changed.
     pub fn report_conflicts(&mut self) {
-        let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.conflict?.by.to_string())));
+        let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.conflict?.by?.to_string())));
         let contested: BTreeMap<IpAddr, String> = contested.collect();
         if contested != self.contested {
             self.contested.clone_from(&contested);
@@ -136,5 +169,14 @@ mod tests {
         let probed = Conflict { probed: at(9), ..first };
         assert_eq!(probed.due(), at(10), "then it is over");
         assert_eq!(Conflict::heard(Some(probed), Mac([2; 6]), at(9)).due(), at(12));
+    }
+
+    #[test]
+    fn a_claim_is_reported_only_after_a_later_renewal() {
+        let at = HolderTime::from_millis;
+        let first = Conflict::heard(None, Mac([2; 6]), at(100));
+        let mut repeated = Conflict::heard(Some(first), Mac([2; 6]), at(300));
+        assert_eq!((repeated.confirm(at(100)), repeated.by), (None, None));
+        assert_eq!(repeated.confirm(at(200)), Some(Mac([2; 6])));
     }
 }

@@ -2,24 +2,23 @@
 //! few, which must not delay other addresses or programs. Queued requests share one scan.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use nix::sys::eventfd::EventFd;
 
-use crate::host::netlink::sock_diag::destroy_sockets;
+use crate::host::netlink::sock_diag::{Scoped, destroy_scoped_sockets};
 
 /// The handle of the thread, which exits when this is dropped.
 pub(super) struct Connections {
-    asked: Sender<IpAddr>,
+    asked: Sender<Scoped>,
     ended: Receiver<ClosedConnections>,
 }
 
 /// The result of one scan.
 pub(super) struct ClosedConnections {
-    pub of: Vec<IpAddr>,
+    pub of: Vec<Scoped>,
     /// The error message, if any connection could not be closed.
     pub error: Option<String>,
 }
@@ -30,7 +29,7 @@ impl Connections {
         let ((asked, inbox), (answer, ended)) = (channel(), channel());
         thread::Builder::new().name("pkgctl-connect".into()).spawn(move || {
             while let Ok(first) = inbox.recv() {
-                let of: Vec<IpAddr> = std::iter::once(first).chain(inbox.try_iter()).collect();
+                let of: Vec<Scoped> = std::iter::once(first).chain(inbox.try_iter()).collect();
                 let error = end(&of);
                 if answer.send(ClosedConnections { of, error }).is_err() {
                     return;
@@ -42,7 +41,7 @@ impl Connections {
     }
 
     /// Requests that an address's connections be closed. Returns false if the thread has exited.
-    pub fn end(&self, address: IpAddr) -> bool {
+    pub fn end(&self, address: Scoped) -> bool {
         self.asked.send(address).is_ok()
     }
 
@@ -52,9 +51,9 @@ impl Connections {
     }
 }
 
-fn end(of: &[IpAddr]) -> Option<String> {
-    let shown = || of.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    match destroy_sockets(of) {
+fn end(of: &[Scoped]) -> Option<String> {
+    let shown = || of.iter().map(|(address, _)| address.to_string()).collect::<Vec<_>>().join(", ");
+    match destroy_scoped_sockets(of) {
         Ok(done) if done.refused == 0 => None,
         Ok(done) => Some(format!("cannot close {} connections on {}", done.refused, shown())),
         Err(e) => Some(format!("cannot close connections on {}: {e}", shown())),

@@ -199,6 +199,7 @@ impl Worker {
         }
         self.sync_subnet_routes(&addresses, None, true);
         self.restore_listed_routes();
+        self.sources.refresh_at(self.clock.now());
     }
 
     /// Postpones pending retries, which would otherwise fail in a tight loop.

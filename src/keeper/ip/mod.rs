@@ -10,8 +10,10 @@
 //! - `guard_lock`: allows only one keeper per machine to guard addresses.
 //! - `links`, `interfaces`: link and address events, and interface faults.
 //! - `subnets`, `routes`: implicit subnet routes, and routes listed in the package.
+//! - `sources`, `source_table`: the routes that make an address the source for `source_for`.
 //! - `conflicts`, `own_macs`: detection of duplicate addresses.
 //! - `announcing`, `announce`: the announcement schedule, and sending within the lease.
+//! - `renewals`: lets announcements and conflict reports wait for a new renewal of the lease.
 //! - `closer`, `connections`: background threads that close packet sockets and connections.
 //! - `record`: lists the added addresses for the next keeper.
 //!
@@ -32,9 +34,12 @@ mod links;
 mod loss;
 mod own_macs;
 mod record;
+mod renewals;
 mod renewer;
 mod repair;
 mod routes;
+mod source_table;
+mod sources;
 mod start;
 mod stop;
 mod subnets;
@@ -44,8 +49,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -140,7 +145,7 @@ pub enum Order {
     Down { place: Place },
     /// Update the lease. `None` immediately blocks and removes all addresses.
     SetLease(Option<Lease>),
-    /// Announce every address held again.
+    /// Announce every address held again, subject to the rate limit.
     Announce,
     /// Monitor these interfaces in addition to those that hold addresses. [`IpEvent::DeadInterfaces`] reports their
     /// faults.
@@ -217,6 +222,9 @@ pub struct IpWorker {
     orders: Option<SyncSender<Order>>,
     wake: Arc<EventFd>,
     renewer: renewer::Renewer,
+    renewals: Arc<renewals::Renewals>,
+    /// Not an order, which a full queue would drop.
+    infrastructure: Arc<Mutex<Option<BTreeSet<IpAddr>>>>,
     events: Receiver<IpEvent>,
     ready: Arc<EventFd>,
     thread: Option<JoinHandle<()>>,
@@ -249,7 +257,15 @@ impl IpWorker {
             let ready = Arc::clone(&ready);
             move |event| signal(event_sender.send(event).is_ok(), &ready)
         });
-        let inboxes = worker::Inboxes { orders: order_inbox, losses: loss_inbox, wake: Arc::clone(&wake) };
+        let renewals = Arc::default();
+        let infrastructure = Arc::default();
+        let inboxes = worker::Inboxes {
+            orders: order_inbox,
+            losses: loss_inbox,
+            renewals: Arc::clone(&renewals),
+            infrastructure: Arc::clone(&infrastructure),
+            wake: Arc::clone(&wake),
+        };
         let mut worker = worker::Worker::open(&setup, inboxes, renewer.caller(), on_event)?;
         let on_thread = Arc::clone(&setup.on_thread);
         let thread = thread::Builder::new()
@@ -259,7 +275,7 @@ impl IpWorker {
                 worker.run();
             })
             .map_err(|e| IpError::thread(&e))?;
-        Ok(Self { orders: Some(orders), wake, renewer, events, ready, thread: Some(thread) })
+        Ok(Self { orders: Some(orders), wake, renewer, renewals, infrastructure, events, ready, thread: Some(thread) })
     }
 
     /// Queues an order without blocking.
@@ -288,6 +304,17 @@ impl IpWorker {
                 Ok(())
             }
         }
+    }
+
+    /// Records when the latest granted renewal was sent. Before the first call, nothing waits for a renewal.
+    pub(crate) fn set_renewed_at(&self, sent: HolderTime) {
+        signal(self.renewals.record(sent), &self.wake);
+    }
+
+    /// Sets the hosts to which `source_for` does not apply. Before the first call, it applies to none.
+    pub(crate) fn set_infrastructure(&self, hosts: BTreeSet<IpAddr>) {
+        *self.infrastructure.lock().unwrap_or_else(PoisonError::into_inner) = Some(hosts);
+        signal(true, &self.wake);
     }
 
     /// The next pending event. When the descriptor is readable, call this until it returns `None`.

@@ -96,7 +96,7 @@ impl Worker {
             return Err(ANOTHER_KEEPER.to_owned());
         }
         let (link, is_reached) = self.usable_link(&ip.device)?;
-        let others = self.check_absent(ip)?;
+        let others = self.check_absent(ip, link.index)?;
         let tap = match link.speaks() && is_reached && options.announce.is_arp() {
             true => {
                 let tap = Tap::open(link.index, ip.address, Hears::BeforeTheGuard);
@@ -107,7 +107,7 @@ impl Worker {
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());
         let path = if vacated { Path::Leased } else { Path::Shut };
-        next.addresses.insert(ip.address, Seat { device: link.index, path });
+        next.addresses.insert(ip.address, self.seat(place, ip.address, Seat { device: link.index, path }));
         if !self.nft.can_rebuild(&next) {
             return Err(format!(
                 "this node cannot guard more than {} addresses in one nftables transaction; nothing was started. Move \
@@ -135,13 +135,17 @@ impl Worker {
         if let Some(why) = self.add_listed_routes(place).err().filter(|_| is_reached) {
             return Err(self.undo_start(place, why));
         }
+        // Before the next resource starts, so that its first connection has the right source.
+        if let Err(why) = self.add_source(place) {
+            return Err(self.undo_start(place, why));
+        }
         // The next loop iteration, microseconds later, probes or unblocks the address.
         Ok(())
     }
 
     /// Fails if another resource holds the address, or another ownership of the package still holds any address.
     fn check_free(&self, place: &Place, ip: &IpResource) -> Result<(), String> {
-        let other = self.held.iter().find(|(_, held)| held.ip.address == ip.address);
+        let other = self.held.iter().find(|(_, held)| held.ip.collides_with(ip));
         if let Some((other, _)) = other {
             return Err(format!(
                 "{} is in use on this node by resource {} of package {} (fencing token {}); stop that package first. \
@@ -185,9 +189,10 @@ impl Worker {
 
     /// Fails if a local interface already has the address, where it would outlive the lease unguarded. Probes cannot
     /// detect this, because they ignore local interfaces. Otherwise returns all local addresses.
-    fn check_absent(&mut self, ip: &IpResource) -> Result<Vec<Address>, String> {
+    fn check_absent(&mut self, ip: &IpResource, index: u32) -> Result<Vec<Address>, String> {
         let all = self.route.addresses().map_err(|e| format!("cannot list addresses: {e}; nothing was started"))?;
-        let Some(found) = all.iter().find(|address| address.ip == ip.address) else { return Ok(all) };
+        let collides = |address: &&Address| address.ip == ip.address && (address.index == index || !ip.is_link_local());
+        let Some(found) = all.iter().find(collides) else { return Ok(all) };
         let links = self.route.links().unwrap_or_default();
         let name = links.iter().find(|link| link.index == found.index).map_or("an interface", |link| &link.name);
         Err(not_ours(&format!("{}/{}", found.ip, found.prefix), name))
@@ -195,6 +200,7 @@ impl Worker {
 
     fn add_address(&mut self, ip: &IpResource, index: u32, label: Option<&str>) -> Result<(), String> {
         let prefix = host_prefix(ip.address);
+        let was_recorded = self.record.lists(ip.address, prefix);
         self.record.add(ip.address, prefix).map_err(|e| {
             format!(
                 "cannot record {} in the runtime directory (normally /run/pkgctl): {e}; nothing was started. Check its free space",
@@ -203,7 +209,9 @@ impl Worker {
         })?;
         let added = self.route.add_labelled_address(ip.address, index, label);
         added.map_err(|e| {
-            let _ = self.record.remove(ip.address, prefix);
+            if !was_recorded {
+                let _ = self.record.remove(ip.address, prefix);
+            }
             let (address, device) = (format!("{}/{prefix}", ip.address), &ip.device);
             if e.refusal() == Some(Errno::EEXIST) {
                 not_ours(&address, device)
@@ -240,8 +248,8 @@ impl Worker {
         }
         let now = self.now();
         if let Some(held) = self.held.get_mut(place) {
-            let mut announcing = Announcing::begin(now);
-            announcing.take_due(now);
+            let mut announcing = Announcing::takeover(now);
+            announcing.take_scheduled(now, now);
             announce(held, &self.renewer, &self.clock);
             held.phase = Phase::Up(announcing);
             use_send_only_tap(held, &self.closer);

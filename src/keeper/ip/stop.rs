@@ -1,9 +1,10 @@
 //! Releases an address, on request or because the lease element was lost.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::AddressAction;
-use super::worker::{Phase, Worker};
+use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::host_prefix;
 use crate::keeper_protocol::Place;
@@ -17,12 +18,14 @@ impl Worker {
     /// Begins a graceful stop. Sockets are destroyed while the address is still reachable, so that clients receive a
     /// reset and reconnect immediately. Succeeds if the address is not held.
     pub fn stop(&mut self, place: &Place) {
-        match self.held.get(place).map(|held| (held.phase, held.ip.address)) {
+        match self.held.get(place).map(|held| (held.phase, (held.ip.address, held.scope()))) {
             None => return self.done(place, AddressAction::Down),
             Some((Phase::Probing { .. }, _)) => {
                 self.failed(place, AddressAction::Up, "the address was stopped while it was starting".into());
             }
             Some((Phase::Up(_) | Phase::Detached { .. }, address)) => {
+                // First, or programs would reconnect from the address.
+                self.remove_source(place);
                 if self.connections.end(address) {
                     self.leaving.insert(place.clone(), self.now() + CONNECTIONS_WITHIN);
                     return;
@@ -39,8 +42,9 @@ impl Worker {
             if let Some(error) = ended.error {
                 self.note(None, format!("{error}; the affected clients will wait until they time out"));
             }
-            let has_ended =
-                |place: &&Place| self.held.get(*place).is_some_and(|held| ended.of.contains(&held.ip.address));
+            let has_ended = |place: &&Place| {
+                self.held.get(*place).is_some_and(|held| ended.of.contains(&(held.ip.address, held.scope())))
+            };
             for place in self.leaving.keys().filter(has_ended).cloned().collect::<Vec<_>>() {
                 self.finish_stop(&place);
             }
@@ -68,7 +72,8 @@ impl Worker {
     /// connections cannot resume if the address returns.
     pub fn lapse(&mut self, place: &Place, why: &str) {
         let Some(held) = self.held.get(place) else { return };
-        let (address, phase) = (held.ip.address, held.phase);
+        let address = (held.ip.address, held.scope());
+        let phase = held.phase;
         let left = self.remove_address(place).err();
         self.connections.end(address);
         if self.leaving.remove(place).is_some() {
@@ -121,6 +126,7 @@ impl Worker {
     /// Removes the record and rules of a deleted address, and the lease element if it was the last address.
     fn clear(&mut self, place: &Place) {
         let ip = self.held.get(place).map(|held| held.ip.address);
+        let ip = ip.filter(|ip| self.on_other_links(place, *ip).next().is_none());
         if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip, host_prefix(ip))) {
             self.note(
                 Some(&place.package),
@@ -169,18 +175,22 @@ impl Worker {
     /// Deletes every instance of an address. Another process may have added it again, with a subnet prefix or on
     /// another interface, where it would outlive the lease unguarded.
     fn delete(&mut self, place: &Place) -> Result<(), String> {
-        let Some((ip, index)) = self.held.get(place).map(|held| (held.ip.address, held.link.index)) else {
-            return Ok(());
-        };
+        self.remove_source(place);
+        let Some(held) = self.held.get(place) else { return Ok(()) };
+        let ip = held.ip.address;
+        let index = held.link.index;
+        let is_link_local = held.ip.is_link_local();
         let Ok(all) = self.route.addresses() else {
             return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
         };
         self.delete_listed_routes(place);
         self.sync_subnet_routes(&all, Some(place), false);
-        all.iter().filter(|address| address.ip == ip).try_for_each(|address| {
-            let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
-            self.route.delete_alone(address, &all, device).map_err(|e| e.to_string())
-        })
+        all.iter().filter(|address| address.ip == ip && (address.index == index || !is_link_local)).try_for_each(
+            |address| {
+                let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
+                self.route.delete_alone(address, &all, device).map_err(|e| e.to_string())
+            },
+        )
     }
 
     /// Blocks all traffic of an address.
@@ -188,7 +198,7 @@ impl Worker {
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let (address, device) = (held.ip.address, held.link.index);
         let mut next = self.shape.clone();
-        next.addresses.insert(address, Seat { device, path: Path::Shut });
+        next.addresses.insert(address, self.seat(place, address, Seat { device, path: Path::Shut }));
         self.reshape(next).map_err(|e| {
             // If this is the only address, revoking the element blocks it too.
             self.revoke_with_last();
@@ -201,13 +211,34 @@ impl Worker {
         let Some(held) = self.held.get(place) else { return };
         let mut others = self.held.iter().filter(|(other, _)| *other != place);
         let mut next = self.shape.clone();
-        next.addresses.remove(&held.ip.address);
+        let address = held.ip.address;
+        match self.on_other_links(place, address).next() {
+            Some(other) => {
+                let seat = self.seat(place, address, Seat { device: other.link.index, path: Path::Shut });
+                next.addresses.insert(address, seat);
+            }
+            None => drop(next.addresses.remove(&address)),
+        }
         if !others.any(|(_, other)| other.link.index == held.link.index) {
             next.devices.remove(&held.link.index);
         }
         if let Err(e) = self.reshape(next) {
             self.note(Some(&place.package), format!("cannot delete the guard rules of a removed address: {e}"));
         }
+    }
+
+    /// The guard has one entry for a link-local address on all interfaces. It stays open while the address is up on another.
+    pub fn seat(&self, place: &Place, address: IpAddr, wanted: Seat) -> Seat {
+        let active = self.on_other_links(place, address).find(|other| other.is_up());
+        active.map_or(wanted, |other| Seat { device: other.link.index, path: Path::Leased })
+    }
+
+    /// The other resources with this address, which must be link-local.
+    fn on_other_links<'w>(&'w self, place: &'w Place, address: IpAddr) -> impl Iterator<Item = &'w Held> {
+        self.held
+            .iter()
+            .filter(move |(other, held)| *other != place && held.ip.address == address)
+            .map(|(_, held)| held)
     }
 
     pub fn forget(&mut self, place: &Place) {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -23,7 +23,9 @@ use super::links::RestoreLimit;
 use super::loss::{Cause, Loss};
 use super::own_macs::OwnMacs;
 use super::record::Record;
+use super::renewals::Renewals;
 use super::renewer::Caller;
+use super::sources::Sources;
 use super::{AddressAction, Clock, IpError, IpEvent, Order, Setup};
 use crate::engine::HolderTime;
 use crate::host::netlink::NetlinkError;
@@ -47,6 +49,9 @@ const ARP_UNFILTERED: &str = "this kernel cannot filter ARP (nftables family arp
 pub(super) struct Inboxes {
     pub orders: Receiver<Order>,
     pub losses: Receiver<Loss>,
+    pub renewals: Arc<Renewals>,
+    /// A value that the worker has not read yet.
+    pub infrastructure: Arc<Mutex<Option<BTreeSet<IpAddr>>>>,
     pub wake: Arc<EventFd>,
 }
 
@@ -71,6 +76,7 @@ pub(super) struct Worker {
     pub interfaces: Interfaces,
     /// The subnet routes added by this worker.
     pub routes: BTreeSet<SubnetRoute>,
+    pub sources: Sources,
     pub rules: RulesetWatch,
     /// None while another keeper of this machine guards its addresses.
     pub guard_lock: Option<GuardLock>,
@@ -103,6 +109,17 @@ impl Held {
             Phase::Up(_) | Phase::Detached { .. } => true,
             Phase::Probing { .. } | Phase::Stuck { .. } => false,
         }
+    }
+
+    /// The interface on which alone the address is unique, or 0 if it is unique on the whole node.
+    pub fn scope(&self) -> u32 {
+        if self.ip.is_link_local() { self.link.index } else { 0 }
+    }
+
+    /// The time after which a renewal must have been sent for the next announcement or conflict report.
+    fn awaits_renewal_after(&self) -> Option<HolderTime> {
+        let Phase::Up(announcing) = self.phase else { return None };
+        announcing.awaits_renewal_after().into_iter().chain(self.conflict.and_then(Conflict::unconfirmed_since)).min()
     }
 
     /// Whether the address is waiting for an interface with this name to return.
@@ -167,6 +184,7 @@ impl Worker {
             links,
             interfaces,
             routes: BTreeSet::new(),
+            sources: Sources::default(),
             contested: BTreeMap::new(),
             conflicts: ConflictWatch::default(),
             record: Record::open(&setup.record),
@@ -204,6 +222,7 @@ impl Worker {
             while let Ok(loss) = self.inboxes.losses.try_recv() {
                 self.lost(&loss);
             }
+            self.take_infrastructure();
             if !self.take_orders() {
                 return;
             }
@@ -211,6 +230,7 @@ impl Worker {
             heard.iter().for_each(|place| self.listen(place));
             self.tick();
             self.detect_conflicts();
+            self.confirm_conflicts();
             self.report_interfaces();
             self.report_conflicts();
         }
@@ -218,6 +238,19 @@ impl Worker {
 
     pub fn now(&self) -> HolderTime {
         self.clock.now()
+    }
+
+    /// When the latest granted renewal was sent.
+    pub fn renewed_at(&self) -> HolderTime {
+        self.inboxes.renewals.latest()
+    }
+
+    /// Reads the hosts that keep the node's own source address, if they have changed.
+    pub fn take_infrastructure(&mut self) {
+        let hosts = self.inboxes.infrastructure.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(hosts) = hosts {
+            self.sources.set_infrastructure(hosts, self.clock.now());
+        }
     }
 
     pub fn emit(&self, event: IpEvent) {
@@ -282,6 +315,9 @@ impl Worker {
         fds.extend(taps.iter().map(|(_, tap)| PollFd::new(tap.as_fd(), PollFlags::POLLIN)));
         let conflicts = self.held.values().filter_map(|held| held.conflict).map(Conflict::due);
         let due = self.held.values().filter_map(|held| held.phase.due()).chain(conflicts);
+        let awaited = self.held.values().filter_map(Held::awaits_renewal_after).min();
+        let is_renewed = self.inboxes.renewals.await_after(awaited);
+        let due = due.chain(awaited.filter(|_| is_renewed)).chain(self.sources.due());
         let timeout = due.chain(self.interfaces.due()).chain(self.leaving.values().copied()).min().map_or(
             PollTimeout::NONE,
             |due| {
@@ -324,7 +360,7 @@ impl Worker {
             match self.inboxes.orders.try_recv() {
                 Ok(Order::Up { place, ip, vacated }) => self.start(place, ip, vacated),
                 Ok(Order::Down { place }) => self.stop(&place),
-                Ok(Order::Announce) => self.announce_all(),
+                Ok(Order::Announce) => self.defend_all(),
                 Ok(Order::Watch(devices)) => {
                     self.interfaces.set_monitored(devices);
                     self.find_subnet_interfaces();
@@ -360,6 +396,8 @@ impl Worker {
     /// Performs the probes, announcements, removals and retries that are due.
     fn tick(&mut self) {
         self.probe_conflicts();
+        self.announce_due();
+        self.refresh_sources();
         let now = self.now();
         let late = self.leaving.iter().filter(|(_, until)| **until <= now);
         for place in late.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
@@ -371,22 +409,27 @@ impl Worker {
             self.listen(&place);
             match self.held.get(&place).map(|held| held.phase) {
                 Some(Phase::Probing { sent, due }) if due <= self.now() => self.probe_further(&place, sent),
-                Some(Phase::Up(announcing)) => self.announce_further(&place, announcing),
                 // The failure has been reported, and the core might not request the removal again.
                 Some(Phase::Stuck { retry }) if retry <= self.now() => drop(self.remove_address(&place)),
                 Some(Phase::Detached { until: Some(until) }) if until <= self.now() => self.reconcile(),
-                Some(Phase::Probing { .. } | Phase::Detached { .. } | Phase::Stuck { .. }) | None => {}
+                Some(Phase::Probing { .. } | Phase::Up(_) | Phase::Detached { .. } | Phase::Stuck { .. }) | None => {}
             }
         }
     }
 
-    fn announce_further(&mut self, place: &Place, mut announcing: Announcing) {
-        let due = announcing.take_due(self.now());
-        if let Some(held) = self.held.get_mut(place).filter(|_| due) {
-            held.phase = Phase::Up(announcing);
-            announce(held, &self.renewer, &self.clock);
+    fn announce_due(&mut self) {
+        let now = self.now();
+        let renewed_at = self.renewed_at();
+        for held in self.held.values_mut() {
+            let Phase::Up(announcing) = &mut held.phase else { continue };
+            let is_scheduled = announcing.take_scheduled(now, renewed_at);
+            let is_defence = announcing.take_defence(now, renewed_at);
             // A switchover or a keeper upgrade does not probe first, and would forget a conflict.
-            if let Some(tap) = held.tap.as_ref().filter(|_| held.ip.address.is_ipv4() && announcing.has_settled()) {
+            let probes = is_scheduled && announcing.has_settled() && held.ip.address.is_ipv4();
+            if is_scheduled || is_defence {
+                announce(held, &self.renewer, &self.clock);
+            }
+            if let Some(tap) = held.tap.as_ref().filter(|_| probes) {
                 let _ = tap.probe();
             }
         }
@@ -416,12 +459,11 @@ impl Worker {
         }
     }
 
-    /// Announces every address again, beginning now.
-    pub fn announce_all(&mut self) {
+    fn defend_all(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
-            if let Phase::Up(_) = held.phase {
-                held.phase = Phase::Up(Announcing::begin(now));
+            if let Phase::Up(announcing) = &mut held.phase {
+                announcing.defend(now);
             }
         }
     }

@@ -75,10 +75,29 @@ impl IpResource {
         IpNet::new(self.address, self.prefix).ok().filter(|_| self.device.is_empty()).map(|network| network.trunc())
     }
 
+    pub(crate) fn is_link_local(&self) -> bool {
+        is_link_local(self.address)
+    }
+
+    /// Whether the two cannot both exist.
+    pub(crate) fn collides_with(&self, other: &Self) -> bool {
+        self.address == other.address && !is_on_two_links(self.address, &self.device, &other.device)
+    }
+
     /// Identifies the interface on every node: by name, or by subnet. No interface name contains a slash.
     pub(crate) fn interface(&self) -> String {
         self.interface_subnet().map_or_else(|| self.device.clone(), |subnet| subnet.to_string())
     }
+}
+
+/// Whether the address is unique only on its link. Linux does not treat 169.254.0.0/16 that way.
+pub(crate) fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// Whether the address is a different one on each of two devices. An unnamed device could be any.
+pub(in crate::package) fn is_on_two_links(address: IpAddr, device: &str, other: &str) -> bool {
+    is_link_local(address) && device != other && !device.is_empty() && !other.is_empty()
 }
 
 impl Spec for IpResource {
@@ -97,7 +116,12 @@ impl Spec for IpResource {
     }
 
     fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("device", Thing::Interface(self.interface())), ("address", Thing::FreeAddress(self.address))]
+        let free = if self.is_link_local() && !self.device.is_empty() {
+            Thing::FreeLinkLocal(self.address, self.device.clone())
+        } else {
+            Thing::FreeAddress(self.address)
+        };
+        vec![("device", Thing::Interface(self.interface())), ("address", free)]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

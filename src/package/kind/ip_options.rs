@@ -62,6 +62,9 @@ pub struct IpOptions {
     pub(crate) ping: Vec<IpAddr>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) no_tickle: bool,
+    /// The key `source_for`, in requests to the keeper. A definition stores it in `Options`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) source_destinations: Vec<IpNet>,
 }
 
 impl IpOptions {
@@ -80,7 +83,8 @@ pub struct IpWithOptions {
 }
 
 impl Kind {
-    pub(crate) fn with_ip_options(self, options: IpOptions) -> Self {
+    pub(crate) fn with_ip_options(self, mut options: IpOptions) -> Self {
+        options.source_destinations.clear();
         match self {
             Self::Ip(ip) if !options.is_default() => {
                 Self::IpWithOptions(IpWithOptions { ip, options, route_holder: None })
@@ -101,6 +105,12 @@ impl Kind {
     /// The options of an address, unless all have their defaults.
     pub(crate) fn ip_options(&self) -> Option<&IpOptions> {
         if let Self::IpWithOptions(it) = self.without_options() { Some(&it.options) } else { None }
+    }
+
+    /// All options of an address that the keeper needs, unless all have their defaults.
+    pub(crate) fn keeper_ip_options(&self) -> Option<IpOptions> {
+        let stored = self.ip_options().cloned().unwrap_or_default();
+        Some(IpOptions { source_destinations: self.source_for().to_vec(), ..stored }).filter(|it| !it.is_default())
     }
 
     /// Whether it is an address with `announce = "route"`.
@@ -132,7 +142,7 @@ impl Kind {
 
 impl Spec for IpWithOptions {
     fn values(&self) -> Vec<(&'static str, Value)> {
-        let IpOptions { announce, label, routes, ping: _, no_tickle } = &self.options;
+        let IpOptions { announce, label, routes, ping: _, no_tickle, source_destinations: _ } = &self.options;
         let mut values = self.ip.values();
         let word = Announce::ALL.into_iter().find(|(one, _)| one == announce && !one.is_arp());
         values.extend(word.map(|(_, word)| ("announce", word.into())));
@@ -176,6 +186,7 @@ pub(super) fn read(keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagno
         routes: routes(keys, address, report),
         ping: Vec::new(),
         no_tickle: !keys.truth("tickle", true, report),
+        source_destinations: Vec::new(),
     }
 }
 

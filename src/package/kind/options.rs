@@ -65,6 +65,11 @@ impl Kind {
         if let Self::WithOptions(it) = self { Some(&it.options) } else { None }
     }
 
+    /// The destinations for which an address is the source.
+    pub(crate) fn source_for(&self) -> &[IpNet] {
+        self.options().map_or(&[], |options| &options.source_for)
+    }
+
     pub(super) fn without_options(&self) -> &Self {
         if let Self::WithOptions(it) = self { &it.inner } else { self }
     }
@@ -90,7 +95,8 @@ impl Spec for WithOptions {
     }
 
     fn claims(&self) -> Vec<Claim> {
-        self.inner.spec().claims()
+        let destinations = self.options.source_for.iter().copied().map(Claim::Source);
+        self.inner.spec().claims().into_iter().chain(destinations).collect()
     }
 
     fn provides(&self, device: &str) -> bool {
@@ -132,6 +138,10 @@ fn destinations(keys: &Keys<'_>, source: Option<IpAddr>, report: &mut Diagnostic
     if given.get_ref().len() > DESTINATIONS_MAX {
         let what = format!("'source_for' lists more than {DESTINATIONS_MAX} destinations");
         report.add(given.span(), what, "list larger networks");
+        return Vec::new();
+    }
+    if source.is_some_and(super::ip::is_link_local) {
+        report.add(given.span(), "a link-local address cannot be the source for other networks", "remove 'source_for'");
         return Vec::new();
     }
     let mut networks = Vec::new();

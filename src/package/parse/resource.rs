@@ -1,6 +1,6 @@
 //! Parses the `[[resource]]` tables of a package file: the kind, and the keys that all kinds share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::super::problem::quoted;
@@ -9,6 +9,7 @@ use super::devices;
 use crate::package::file::keys::name;
 use crate::package::file::suggest::{choice, nearest};
 use crate::package::file::{Diagnostics, Keys};
+use crate::package::kind::ip::is_on_two_links;
 use crate::package::kind::{self, Named, Schema, systemd};
 
 /// Keys of every resource.
@@ -41,7 +42,7 @@ pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     let names = names(&tables, report);
     let named: Vec<_> =
         tables.iter().map(|keys| kind_of_table(keys).map(|kind| (kind.named)(keys)).unwrap_or_default()).collect();
-    check_addresses(&named, &names, report);
+    check_addresses(&tables, &named, &names, report);
     check_units(&named, report);
     devices::check(&named, report);
     let floating: Vec<IpAddr> = named.iter().filter_map(|named| Some(named.address.as_ref()?.1)).collect();
@@ -58,10 +59,11 @@ pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     tables.into_iter().zip(&names).map(read).collect()
 }
 
-/// Reports a port or route that the package has already claimed.
+/// Reports a port, route or destination that the package has already claimed.
 fn check_claims(keys: &Keys<'_>, resource: &Resource, claimed: &mut Vec<Claim>, report: &mut Diagnostics) {
     for claim in resource.kind.spec().claims() {
-        let is_repeated = matches!(claim, Claim::Port(_) | Claim::Route(_)) && claimed.contains(&claim);
+        let is_repeated =
+            matches!(claim, Claim::Port(_) | Claim::Route(_) | Claim::Source(_)) && claimed.contains(&claim);
         if let Some(value) = keys.get(claim.key()).filter(|_| is_repeated) {
             report.add(value.span(), format!("{claim} occurs twice in this package"), "remove or change one of them");
         }
@@ -95,11 +97,15 @@ fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<Reso
 }
 
 /// Reports duplicate addresses, even in resources with other errors.
-fn check_addresses(named: &[Named<'_>], names: &[Option<ResourceName>], report: &mut Diagnostics) {
-    let mut taken = BTreeMap::new();
-    for (named, name) in named.iter().zip(names) {
+fn check_addresses(tables: &[Keys<'_>], named: &[Named<'_>], names: &[Option<ResourceName>], report: &mut Diagnostics) {
+    let mut taken: Vec<(IpAddr, &str, &Option<ResourceName>)> = Vec::new();
+    for ((keys, named), name) in tables.iter().zip(named).zip(names) {
         let Some((span, address)) = &named.address else { continue };
-        if let Some(first) = taken.insert(address, name) {
+        let device = keys.get("device").and_then(|value| value.get_ref().as_str()).unwrap_or_default();
+        let first = taken.iter().find(|(other, on, _)| other == address && !is_on_two_links(*address, device, on));
+        let first = first.map(|(.., first)| *first);
+        taken.push((*address, device, name));
+        if let Some(first) = first {
             let whose = first.as_ref().map_or_else(|| "an earlier resource".to_owned(), |n| format!("resource '{n}'"));
             let what = format!("{address} is already the address of {whose}");
             report.add(span.clone(), what, "give each ip resource its own address, or remove this resource");

@@ -46,6 +46,10 @@ pub struct Holder {
     newest_set: Option<(SetId, BTreeSet<NodeId>)>,
     /// Per voter: the latest t0 + L among its acked renewals, where L derives from the ttl requested at that t0.
     promised: BTreeMap<NodeId, HolderTime>,
+    /// Per voter: the t0 of the latest renewal that it acked.
+    renewed: BTreeMap<NodeId, HolderTime>,
+    /// The t0 of the latest renewal that a majority has granted.
+    renewed_at: Option<HolderTime>,
     /// Per voter: the t0 of the latest renewal or query that it acked.
     last_acked: BTreeMap<NodeId, HolderTime>,
     /// The latest t0 up to which a majority has acked renewals or queries; initially the creation time (rule 8a).
@@ -83,6 +87,8 @@ impl Holder {
             voter_nonces: BTreeMap::new(),
             newest_set: None,
             promised: BTreeMap::new(),
+            renewed: BTreeMap::new(),
+            renewed_at: None,
             last_acked: BTreeMap::new(),
             majority_acked: now,
             deadline: None,
@@ -132,6 +138,13 @@ impl Holder {
     /// [`Holder::deadline`] without the extension.
     pub(crate) fn granted(&self) -> Option<HolderTime> {
         self.deadline.filter(|_| self.ending.is_none())
+    }
+
+    /// The latest time at which no other node can have taken over, even if this machine was paused with its clocks: when
+    /// the latest granted renewal was sent, or when the lease was last extended.
+    pub(crate) fn renewed_at(&self) -> Option<HolderTime> {
+        let extended_at = self.extension.until.map(|until| until.back(self.length()));
+        self.renewed_at.max(extended_at).filter(|_| self.ending.is_none())
     }
 
     /// Requests `ttl` from the next renewal on. The current deadline does not change.
@@ -293,6 +306,7 @@ impl Holder {
         keep_latest(&mut self.last_acked, from, send.t0);
         if send.renew && answer.promised {
             keep_latest(&mut self.promised, from, t0 + send.length);
+            keep_latest(&mut self.renewed, from, send.t0);
         }
         let Some((_, members)) = &self.newest_set else { return };
         let own = self.own_voter.filter(|voter| members.len() == 2 && members.contains(voter));
@@ -300,6 +314,7 @@ impl Holder {
         let members = own.as_ref().unwrap_or(members);
         // Rule 8: T is the latest time up to which a majority of members(n*) has promised.
         self.deadline = self.deadline.max(reached_by_majority(&self.promised, members));
+        self.renewed_at = self.renewed_at.max(reached_by_majority(&self.renewed, members));
         if let Some(majority_acked) = reached_by_majority(&self.last_acked, members) {
             let queried = self.querying(now);
             self.majority_acked = self.majority_acked.max(majority_acked);

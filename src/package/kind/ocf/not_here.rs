@@ -87,7 +87,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
     ("heartbeat:IPaddr", "use kind = \"ip\", which pkgctl disables on the old node before a failover"),
     ("heartbeat:IPaddr2", "use kind = \"ip\", which pkgctl disables on the old node before a failover"),
     ("heartbeat:ipsec", "its kernel tunnel could stay active on the old node after a failover"),
-    ("heartbeat:IPsrcaddr", "use kind = \"ip\" with `routes`"),
+    ("heartbeat:IPsrcaddr", "use kind = \"ip\" with `source_for`"),
     ("heartbeat:IPv6addr", "use kind = \"ip\", which pkgctl disables on the old node before a failover"),
     (
         "heartbeat:iscsi",
