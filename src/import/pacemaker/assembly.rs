@@ -6,6 +6,7 @@ use super::Model;
 use super::cib::id;
 use super::grouping::Group;
 use super::resources::{Outcome, STORAGE, Shape};
+use super::source::Source;
 use crate::import::command::is_active;
 use crate::import::draft::{Draft, DraftSpec, Part, sanitize_name, unique_name};
 use crate::import::route::Route;
@@ -65,7 +66,7 @@ fn add_clones(model: &Model<'_>, group: &Group, index: usize, earlier: &[Draft],
                     model.cib.must_resolve(model.resources.units[group.units[0]].element, member.element, &what, why);
                 }
             }
-            (Outcome::Part(_) | Outcome::Route(_), _) => {
+            (Outcome::Part(_) | Outcome::Route(_) | Outcome::Source(_), _) => {
                 model.cib.omit(
                     member.element,
                     id(member.element),
@@ -87,12 +88,16 @@ fn add_members(model: &Model<'_>, group: &Group, spec: &mut DraftSpec) {
             Outcome::Part(part) => spec.resources.push(part.clone()),
             Outcome::Missing if unit.shape == Shape::Promotable => spec.lacks.push(id(unit.element).to_owned()),
             Outcome::Missing => spec.lacks.push(id(member.element).to_owned()),
-            Outcome::Route(_) | Outcome::Ping(_) | Outcome::Needless | Outcome::Stopped => {}
+            Outcome::Route(_) | Outcome::Source(_) | Outcome::Ping(_) | Outcome::Needless | Outcome::Stopped => {}
         }
     }
     for member in &members {
         if matches!(&member.outcome, Outcome::Route(route) if !route.add_to(&mut spec.resources)) {
             model.cib.omit(member.element, id(member.element), Route::UNSUPPORTED);
+            spec.lacks.push(id(member.element).to_owned());
+        }
+        if matches!(&member.outcome, Outcome::Source(source) if !source.add_to(&mut spec.resources)) {
+            model.cib.omit(member.element, id(member.element), Source::UNSUPPORTED);
             spec.lacks.push(id(member.element).to_owned());
         }
         if member.kind() == Some("drbd")

@@ -23,6 +23,7 @@ mod relations;
 mod replicated;
 mod resources;
 mod rules;
+mod source;
 mod values;
 
 use roxmltree::Document;

@@ -5,7 +5,7 @@ use ipnet::IpNet;
 use super::cib::{Cib, Element, Settings, id};
 use super::resources::{Outcome, Shape};
 use super::values::truth;
-use super::{mount, operations, rules};
+use super::{mount, operations, rules, source};
 use crate::import::ImportOptions;
 use crate::import::command::{is_active, lists_processes};
 use crate::import::draft::Part;
@@ -144,6 +144,7 @@ pub fn translate<'d>(primitive: &Primitive<'d>, shape: Shape, options: &ImportOp
             Part::new("volume_group", name).with("group", mount::volume_group(group))
         }
         ("ocf", "Route") if is_standard => return route(primitive),
+        ("ocf", "IPsrcaddr") if is_standard => return source::translate(primitive),
         ("ocf", "ping" | "pingd") if is_standard => return Outcome::Ping(parameters.text("name").unwrap_or("pingd")),
         ("ocf", _) => match primitive.refusal() {
             Some(why) => return primitive.omit(why),

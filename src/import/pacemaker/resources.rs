@@ -7,6 +7,7 @@ use super::cib::{Cib, Element, Settings, children, id};
 use super::cluster::Cluster;
 use super::primitive::Primitive;
 use super::relations::Relations;
+use super::source::Source;
 use super::values::{Role, number, role, truth};
 use super::{primitive, replicated};
 use crate::import::draft::Part;
@@ -38,6 +39,8 @@ pub enum Outcome<'d> {
     Part(Part),
     /// An entry for the `routes` of the package's address.
     Route(Route),
+    /// An entry for the `source_for` of the package's address.
+    Source(Source),
     /// The node attribute of a ping resource. Location rules translate it.
     Ping(&'d str),
     /// Not imported, and other resources work without it.
@@ -58,7 +61,7 @@ pub struct Member<'d> {
 impl Member<'_> {
     /// Whether it belongs in a package.
     pub fn is_active(&self) -> bool {
-        matches!(self.outcome, Outcome::Part(_) | Outcome::Route(_) | Outcome::Missing)
+        matches!(self.outcome, Outcome::Part(_) | Outcome::Route(_) | Outcome::Source(_) | Outcome::Missing)
     }
 
     pub fn is_service(&self) -> bool {

@@ -180,6 +180,23 @@ fn other_notations_of_paths_interfaces_and_routes_need_no_edit() {
 }
 
 #[test]
+fn ipsrcaddr_becomes_source_for_and_a_default_route_must_be_reviewed() {
+    let import = |parameters: &[(&str, &str)]| {
+        let vip = agent("vip", "heartbeat:IPaddr2", &[("ip", "192.0.2.9/24")]);
+        cib(&(vip + &agent("src", "heartbeat:IPsrcaddr", parameters)), &with("src", "vip"))
+    };
+    let listed = import(&[("ipaddress", "192.0.2.9"), ("cidr_netmask", "24"), ("destination", "10.20.0.0/16")]);
+    assert_has(&listed, "vip", "source_for = [\"10.20.0.0/16\"]");
+    assert_eq!(refused(&listed), [""; 0]);
+    let default = import(&[("ipaddress", "192.0.2.9")]);
+    assert_has(&default, "vip", "source_for = [\"0.0.0.0/0\"]");
+    assert_note(&default, ImportOutcome::ToFillIn, "default route", "list only the required networks");
+    assert_eq!(refused(&default), ["vip"]);
+    assert_note(&import(&[("ipaddress", "192.0.2.8")]), ImportOutcome::LeftOut, "src", "same package");
+    assert_note(&import(&[("ipaddress", "192.0.2.9"), ("table", "7")]), ImportOutcome::LeftOut, "src", "main routing");
+}
+
+#[test]
 fn a_monitor_of_outside_processes_becomes_a_check_or_must_be_resolved() {
     let watching = |class: &str| {
         let meta = pairs("meta_attributes", &[("is-managed", "false")]);
