@@ -48,7 +48,7 @@ pub(super) enum Defect {
     ReplacedTablespace(PathBuf),
     #[error("the tablespace {} was reverted to an earlier state", .0.display())]
     RevertedTablespace(PathBuf),
-    #[error("the file {} was deleted, but the database still needs it", .0.display())]
+    #[error("the file {} was deleted or replaced, but the database still needs it", .0.display())]
     LostFile(PathBuf),
 }
 
@@ -84,7 +84,7 @@ pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
     for (link, recorded) in identities.into_iter().filter(|(_, identity)| identity.is_some()) {
         let last = known.get(&link).copied();
         let intact = version_directory(&links[&link], version)
-            .filter(|found| identity(found) == recorded && !is_reverted(found, last));
+            .filter(|found| identity(found) == recorded && (!is_reverted(found, last) || is_in_future(last)));
         let time = intact.and_then(|found| stamp(&found).ok()).or(last);
         stamps.extend(time.map(|time| (link, time)));
     }
@@ -100,11 +100,14 @@ fn stamp(version_directory: &Path) -> Result<SystemTime> {
     Ok(time)
 }
 
-/// After the clock was set back, the server's own changes get earlier times, too.
 fn is_reverted(version_directory: &Path, stamp: Option<SystemTime>) -> bool {
     let modified = fs::metadata(version_directory).and_then(|metadata| metadata.modified()).ok();
-    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0 + 1);
-    modified.zip(stamp).is_some_and(|(modified, stamp)| modified < stamp && stamp <= now)
+    modified.zip(stamp).is_some_and(|(modified, stamp)| modified < stamp)
+}
+
+/// After the clock was set back, a running server's own changes get earlier times, too.
+fn is_in_future(stamp: Option<SystemTime>) -> bool {
+    stamp > Some(SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0 + 1))
 }
 
 /// Accepts the tablespaces and the relation files as they are.

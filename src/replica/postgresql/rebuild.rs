@@ -162,8 +162,8 @@ impl Postgresql {
     async fn missing_on_primary(&mut self, upstream: &Upstream) -> Result<Option<String>> {
         let read = format!("SELECT encode(pg_read_binary_file('{}', 0, 200, true), 'escape')", relations::LOST);
         let lost = self.link(upstream).execute(&read, QUICK).await?;
-        if !lost.is_empty() {
-            return Ok(Some(lost));
+        if let Some(path) = lost.lines().next() {
+            return Ok(Some(path.to_owned()));
         }
         for directory in locations::databases_in_tablespaces(&self.site.directory.data, self.site.version) {
             let files = format!("SELECT count(*) FROM pg_ls_dir(E{}, true, false)", literal(&directory));
@@ -188,6 +188,7 @@ impl Postgresql {
         }
         own_files::stash(directory)?;
         directory.begin_rewind()?;
+        relations::forget(directory)?;
         self.upstream = None;
         self.run_with_progress(rewind.env("LC_MESSAGES", "C"), &format!("rewinding to {}", upstream.node)).await?;
         directory.mark_as_standby()?;

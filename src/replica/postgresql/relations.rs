@@ -2,33 +2,59 @@
 //!
 //! PostgreSQL removes a file only after the commit that drops it. A file that has vanished is therefore lost if a later query still
 //! finds it in the catalog. Only vanished files are looked up, so an old gap that every copy shares causes no failover.
+//!
+//! Replay recreates a missing file with empty pages, so a file with a new birth time has vanished too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::config::literal;
-use super::directory::{Directory, names, remove, replace};
+use super::directory::{Directory, birth_time, names, remove, replace};
 use super::installation::Installation;
 use super::locations;
 use super::sql::{Link, QUICK};
 
 /// In the work directory.
 const INVENTORY: &str = "relations";
-/// In the data directory, where a replica can read it. It names a lost file. Backups skip names with this prefix.
+/// In the data directory, where a replica can read it. Its lines are a lost file and its birth time. Backups skip names with this prefix.
 pub(super) const LOST: &str = "pgsql_tmp.lost";
 const DEFAULT_TABLESPACE: u32 = 1663;
+const GLOBAL_TABLESPACE: u32 = 1664;
 
-/// The file numbers in each database's directories, which are relative to the data directory.
-type Inventory = BTreeMap<String, BTreeSet<u32>>;
+/// The directories of relations, relative to the data directory.
+type Inventory = BTreeMap<String, Listing>;
 
-/// The file that `verify` found to be lost, unless it has been restored.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Listing {
+    /// Of `PG_VERSION`. It changes if replay copies a whole database again, which renews every file.
+    version_born: Option<u128>,
+    /// The birth time by file number, or 0 if the filesystem has none.
+    files: BTreeMap<u32, u128>,
+}
+
+impl Listing {
+    fn vanished_since(&self, known: &Self) -> BTreeSet<u32> {
+        let is_renewed = self.version_born.is_some() && self.version_born != known.version_born;
+        let is_gone = |file, born| self.files.get(file).is_none_or(|current| current != born && !is_renewed);
+        known.files.iter().filter(|(file, born)| is_gone(*file, *born)).map(|(file, _)| *file).collect()
+    }
+}
+
+fn born(path: &Path) -> Option<u128> {
+    Some(birth_time(&fs::metadata(path).ok()?).unwrap_or_default())
+}
+
+/// The file that `verify` found to be lost, unless the original has returned.
 pub(super) fn lost(data: &Path) -> Option<PathBuf> {
-    let path = data.join(fs::read_to_string(data.join(LOST)).ok()?);
-    (!path.exists()).then_some(path)
+    let text = fs::read_to_string(data.join(LOST)).ok()?;
+    let (path, original) = text.split_once('\n')?;
+    let path = data.join(path);
+    (born(&path) != original.parse().ok()).then_some(path)
 }
 
 /// Accepts the files as they are.
@@ -45,21 +71,21 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     let (known, mut current): (Inventory, Inventory) = spawn_blocking(read).await?;
     let mut lost = None;
     let mut is_complete = true;
-    for (path, files) in &known {
-        let mut vanished = files - current.get(path).unwrap_or(&BTreeSet::new());
+    for (path, listing) in &known {
+        let mut vanished = current.get(path).unwrap_or(&Listing::default()).vanished_since(listing);
         if vanished.is_empty() {
             continue;
         }
         match still_in_catalog(&site.directory.data, link, path, &vanished).await {
             Ok(listed) => {
                 vanished = listed;
-                lost = lost.or(vanished.first().map(|file| format!("{path}/{file}")));
+                lost = lost.or(vanished.first().map(|file| format!("{path}/{file}\n{}", listing.files[file])));
             }
             // The next call tries again. A database that refuses connections is reported separately.
             Err(_) => is_complete = false,
         }
-        if !vanished.is_empty() {
-            current.entry(path.clone()).or_default().append(&mut vanished);
+        for file in vanished {
+            current.entry(path.clone()).or_default().files.insert(file, listing.files[&file]);
         }
     }
     let directory = site.directory.clone();
@@ -69,6 +95,10 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
             None if is_complete => remove(&directory.data.join(LOST))?,
             None => {}
         }
+        // Otherwise crash recovery could rightly create a listed file again.
+        for (path, _) in current.iter().filter(|(path, listing)| known.get(*path) != Some(listing)) {
+            let _ = fs::File::open(directory.data.join(path)).and_then(|changed| changed.sync_all());
+        }
         if current == known { Ok(()) } else { directory.write_note(INVENTORY, &current) }
     };
     spawn_blocking(record).await?
@@ -77,12 +107,13 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
 /// Lists the first segment of each main fork. Later segments come and go with the size of the relation.
 fn list(data: &Path, version: u32) -> Inventory {
     let in_base = names(&data.join("base")).into_iter().map(|database| format!("base/{database}"));
+    let all = in_base.chain(["global".to_owned()]).chain(locations::databases_in_tablespaces(data, version));
     let mut inventory = Inventory::new();
-    for path in in_base.chain(locations::databases_in_tablespaces(data, version)) {
-        if identify(&path).is_some() {
-            let files = names(&data.join(&path)).iter().filter_map(|name| name.parse().ok()).collect();
-            inventory.insert(path, files);
-        }
+    for path in all.filter(|path| identify(path).is_some()) {
+        let directory = data.join(&path);
+        let file = |name: &String| Some((name.parse().ok()?, born(&directory.join(name))?));
+        let files = names(&directory).iter().filter_map(file).collect();
+        inventory.insert(path, Listing { version_born: born(&directory.join("PG_VERSION")), files });
     }
     inventory
 }
@@ -90,6 +121,7 @@ fn list(data: &Path, version: u32) -> Inventory {
 /// The OIDs of the tablespace and the database that a directory belongs to.
 fn identify(path: &str) -> Option<(u32, u32)> {
     match path.split('/').collect::<Vec<_>>()[..] {
+        ["global"] => Some((GLOBAL_TABLESPACE, 0)),
         ["base", database] => Some((DEFAULT_TABLESPACE, database.parse().ok()?)),
         ["pg_tblspc", tablespace, _, database] => Some((tablespace.parse().ok()?, database.parse().ok()?)),
         _ => None,
@@ -103,7 +135,7 @@ async fn still_in_catalog(data: &Path, link: &mut Link, path: &str, files: &BTre
     // `DROP DATABASE` sets the limit to -2 before it removes the files.
     let describe = format!(
         "SELECT concat_ws(' ', encode(namesend(datname), 'hex'), dattablespace = {tablespace}, datallowconn)
-        FROM pg_database WHERE oid = {database} AND datconnlimit <> -2"
+        FROM pg_database WHERE (oid = {database} OR {database} = 0 AND datname = current_database()) AND datconnlimit <> -2"
     );
     let row = link.execute(&describe, QUICK).await?;
     let name = match row.split(' ').collect::<Vec<_>>()[..] {
@@ -122,7 +154,5 @@ async fn still_in_catalog(data: &Path, link: &mut Link, path: &str, files: &BTre
         literal(path)
     );
     let listed = link.to_database(&name).execute(&select, QUICK).await?;
-    // The number may have been reused since the directory was read.
-    let is_absent = |file: &&str| !data.join(path).join(file).exists();
-    Ok(listed.split_whitespace().filter(is_absent).filter_map(|file| file.parse().ok()).collect())
+    Ok(listed.split_whitespace().filter_map(|file| file.parse().ok()).collect())
 }

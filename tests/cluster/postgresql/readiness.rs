@@ -102,7 +102,7 @@ fn a_copy_that_has_lost_a_tablespace_is_never_promoted() {
 fn listed_file(pair: &Pair, node: &str, table: &str) -> String {
     let path = pair.sql(node, &format!("SELECT pg_relation_filepath('{table}')")).unwrap();
     let (_, number) = path.rsplit_once('/').unwrap();
-    pair.shell(node, &format!("until grep -qE '[[,]{number}[],]' main.pkgctl/relations; do sleep 0.1; done"));
+    pair.shell(node, &format!("until grep -q '\"{number}\":' main.pkgctl/relations; do sleep 0.1; done"));
     format!("main/{path}")
 }
 
@@ -140,10 +140,20 @@ fn a_replica_that_has_lost_files_is_not_promoted(pair: &Pair) {
         assert_ne!(copy(bench, "n2")["role"], "primary");
         pair.ctl("status testpkg1").1.contains("no current copy is available")
     });
-    pair.until_reported("n2", "problem", "was deleted, but the database still needs it");
+    pair.until_reported("n2", "problem", "but the database still needs it");
     lab.power_on("n1").unwrap();
     pair.is_whole_with("n1");
     assert_eq!((pair.clones("n2"), pair.sql("n2", "TABLE orders")), (clones + 1, Ok("1".to_owned())));
+}
+
+fn a_file_that_replay_recreates_is_still_lost(pair: &Pair) {
+    let file = listed_file(pair, "n2", "orders");
+    let clones = pair.clones("n2");
+    // The result of a deletion that replay reaches before the next check does.
+    pair.shell("n2", &format!("touch empty; mv empty {file}"));
+    pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
+    pair.is_whole_with("n1");
+    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
 }
 
 /// `cp -a` restores the files and their times, but keeps the directories, as merging a disk snapshot does.
@@ -183,6 +193,7 @@ fn deleted_and_reverted_files_never_replace_the_good_copy() {
     dropped_data_is_no_damage(&pair);
     assert_eq!((pair.clones("n1"), pair.clones("n2")), (0, 1));
     a_replica_that_has_lost_files_is_not_promoted(&pair);
+    a_file_that_replay_recreates_is_still_lost(&pair);
     a_reverted_tablespace_is_cloned(&pair);
     a_damaged_primary_does_not_rewind_the_good_copy(&pair);
 }
