@@ -259,7 +259,7 @@ impl<P: Platform> Fencer<P> {
                 }
                 let result = combine(&devices, verb, self.query(&devices, &name, verb).await);
                 // An outlet that was off now gives the right answer.
-                if verb == FenceVerb::On && self.consensus.read(|state| !state.distrusted(node).is_empty()) {
+                if verb == FenceVerb::On && self.consensus.read(|state| state.distrust(node, &devices).is_some()) {
                     self.power_status(node, &name, &devices).await;
                 }
                 result

@@ -22,8 +22,11 @@ impl<P: Platform> Fencer<P> {
         let before = self.responding_session(node).await;
         let results = self.query(devices, name, FenceVerb::Status).await;
         let test = PowerTest::new(devices, &results);
-        let is_news = self.consensus.read(|state| state.distrusted_after(node, &test) != state.distrusted(node));
-        if is_news && before.is_some() && self.responding_session(node).await == before {
+        let distrusted = self.consensus.read(|state| state.distrusted_levels(node));
+        if test.applied_to(&distrusted) != distrusted
+            && before.is_some()
+            && self.responding_session(node).await == before
+        {
             let by = format!("agent@{}", self.consensus.read(|state| state.name_of(self.me)));
             let entry = Entry { wall: self.platform.wall(), by, command: Command::ReportPowerTest { node, test } };
             // The next test repeats a report that is lost.

@@ -19,7 +19,7 @@ use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, Fenc
 use crate::bounded;
 use crate::config::FILE_LIMIT;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceSaid};
-use crate::engine::fence::levels::{attempt_limit, unusable};
+use crate::engine::fence::levels::{DeviceView, attempt_limit, unusable};
 use crate::engine::fence::metadata::{leaves_node_running, not_a_power_switch};
 use crate::engine::fence::secret::{MASK, secrets_of};
 use crate::engine::fence::{FenceAction, FenceDevice, Fencing, LeveledDevice};
@@ -287,16 +287,21 @@ async fn view_of(client: &Client, node: &NodeName) -> Result<FenceView, Failed> 
 }
 
 /// All devices of the node. An agent of 0.2.0 lacks the route, and has only the device in `view`.
-async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>, Failed> {
-    let first = || view.device.iter().map(|device| LeveledDevice { level: 1, device: device.clone() }).collect();
+async fn device_views(client: &Client, view: &FenceView) -> Result<Vec<DeviceView>, Failed> {
+    let first = view.device.iter().map(|device| LeveledDevice { level: 1, device: device.clone() });
+    let first = || first.map(|device| DeviceView { device, distrusted: false }).collect();
     Ok(client.get_if_any(&path(&view.node, "/devices")).await?.unwrap_or_else(first))
+}
+
+async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>, Failed> {
+    Ok(device_views(client, view).await?.into_iter().map(|one| one.device).collect())
 }
 
 async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     let all = views(client).await?;
     let (mut values, mut rows) = (Vec::new(), Vec::new());
     for view in &all {
-        let devices = devices(client, view).await?;
+        let devices = device_views(client, view).await?;
         values.push(with_devices(view, &devices));
         rows.push(row(view, &devices));
     }
@@ -305,13 +310,13 @@ async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     Ok(())
 }
 
-fn with_devices(view: &FenceView, devices: &[LeveledDevice]) -> serde_json::Value {
+fn with_devices(view: &FenceView, devices: &[DeviceView]) -> serde_json::Value {
     let mut value = serde_json::json!(view);
     value["devices"] = serde_json::json!(devices);
     value
 }
 
-fn row(view: &FenceView, devices: &[LeveledDevice]) -> Vec<String> {
+fn row(view: &FenceView, devices: &[DeviceView]) -> Vec<String> {
     let more = if devices.len() > 1 { format!(" (+{})", devices.len() - 1) } else { String::new() };
     let (agent, action) = match &view.device {
         Some(device) => (device.agent.clone() + &more, device.action.word().to_owned()),
@@ -327,7 +332,8 @@ fn last_line(said: &str) -> &str {
     said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or(said)
 }
 
-fn state_text(view: &FenceView, devices: &[LeveledDevice]) -> String {
+fn state_text(view: &FenceView, shown: &[DeviceView]) -> String {
+    let devices: &Vec<LeveledDevice> = &shown.iter().map(|one| one.device.clone()).collect();
     match &view.fencing {
         Some(Fencing { under_way: true, .. }) => "being fenced".to_owned(),
         Some(Fencing { ordered: Some(action), .. }) => format!("{} requested", action.word()),
@@ -335,6 +341,7 @@ fn state_text(view: &FenceView, devices: &[LeveledDevice]) -> String {
             Some(failed) => failed,
             None if view.device.is_none() => "no device".to_owned(),
             None if devices.iter().all(|one| unusable(devices, one.level).is_some()) => "not a power switch".to_owned(),
+            None if shown.iter().any(|one| one.distrusted) => "reported the running node as off".to_owned(),
             None => "ready".to_owned(),
         },
     }
@@ -342,7 +349,7 @@ fn state_text(view: &FenceView, devices: &[LeveledDevice]) -> String {
 
 async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
     let view = view_of(client, node).await?;
-    let devices = devices(client, &view).await?;
+    let devices = device_views(client, &view).await?;
     out.value(&with_devices(&view, &devices));
     out.table(&["NODE", "AGENT", "ACTION", "STATE", "WAITING"], &[row(&view, &devices)]);
     if let Some(failed) = view.fencing.as_ref().and_then(Fencing::failed) {
@@ -353,7 +360,7 @@ async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
         return Ok(());
     };
     let delay = if device.delay == Millis(0) { "no delay".to_owned() } else { format!("delay {}", device.delay) };
-    for (index, LeveledDevice { level, device }) in devices.iter().enumerate() {
+    for (index, LeveledDevice { level, device }) in devices.iter().map(|one| &one.device).enumerate() {
         let name = format!("device {}: level {level}, {}, ", index + 1, device.agent);
         let name = if devices.len() > 1 { name.as_str() } else { "" };
         let delay = if index == 0 { format!(", {delay}") } else { String::new() };
@@ -362,7 +369,7 @@ async fn show(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
             device.options.iter().map(|(name, value)| vec![name.clone(), value.clone()]).collect();
         out.table(&["OPTION", "VALUE"], &options);
     }
-    if devices.iter().flat_map(|one| one.device.options.values()).any(|value| value.contains(MASK)) {
+    if devices.iter().flat_map(|one| one.device.device.options.values()).any(|value| value.contains(MASK)) {
         out.progress("(secrets are not shown)");
     }
     Ok(())

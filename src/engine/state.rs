@@ -81,9 +81,9 @@ pub struct State {
     /// The further devices of nodes in `fence_devices`, by level.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub added_fence_devices: BTreeMap<NodeId, Vec<LeveledDevice>>,
-    /// The devices that have reported their running node as off, with masked secrets, from level 5 on.
+    /// The levels on which a device has reported its running node as off, from level 5 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub distrusted_fence_devices: BTreeMap<NodeId, Vec<LeveledDevice>>,
+    pub distrusted_fence_levels: BTreeMap<NodeId, BTreeSet<u8>>,
     /// Packages that get no owner until a node is fenced.
     #[serde(default)]
     pub awaiting: BTreeMap<PackageName, Awaiting>,

@@ -258,6 +258,7 @@ fn a_device_that_calls_the_running_owner_off_does_not_count_until_it_tests_corre
 
     std::fs::remove_file(format!("{device}.on")).unwrap();
     expect(ctl("fence test n1"), 1, "but the node is online");
+    expect(ctl("fence list"), 0, "reported the running node as off");
     bench.wait_for_all_nodes();
     bench.lab.power_off("n1").unwrap();
     bench.until("the failover waits", || ctl("status testpkg1").1.contains("does not count as fencing"));

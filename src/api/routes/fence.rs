@@ -14,6 +14,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
 use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::fence::levels::DeviceView;
 use crate::engine::fence::metadata::{Metadata, leaves_node_running, needs_unfencing, not_a_power_switch};
 use crate::engine::fence::{FenceDevice, LeveledDevice};
 use crate::engine::state::State as ClusterState;
@@ -77,7 +78,7 @@ pub(super) async fn add<D: Backend>(
 pub(super) async fn devices<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
-) -> Answer<Vec<LeveledDevice>> {
+) -> Answer<Vec<DeviceView>> {
     backend.linearize().await?;
     let (_, node) = resolve_node(&backend, &given)?;
     let devices = backend.read(|state| state.fence_topology(node));
@@ -85,7 +86,9 @@ pub(super) async fn devices<D: Backend>(
         level: one.level,
         device: FenceDevice { action: devices[0].device.action, ..one.device.masked() },
     };
-    Ok(Json(devices.iter().map(shown).collect()))
+    let distrusted = backend.read(|state| state.distrusted_levels(node));
+    let view = |one: &LeveledDevice| DeviceView { device: shown(one), distrusted: distrusted.contains(&one.level) };
+    Ok(Json(devices.iter().map(view).collect()))
 }
 
 /// Fails with `problems` or those that the agent's metadata reveals. Returns the members that cannot run the agent.

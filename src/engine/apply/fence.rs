@@ -88,12 +88,13 @@ pub(super) fn delete(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected
 /// Records which devices gave the right power status for a running node.
 pub(super) fn report_power_test(step: &mut Step, node: NodeId, test: &PowerTest) -> Result<Reply, Rejected> {
     step.member(node)?;
-    let distrusted = step.state.distrusted_after(node, test);
-    if distrusted == step.state.distrusted(node) {
+    let before = step.state.distrusted_levels(node);
+    let after = test.applied_to(&before);
+    if after == before {
         return Ok(Reply::Already);
     }
-    step.state.distrusted_fence_devices.insert(node, distrusted);
-    step.state.distrusted_fence_devices.retain(|_, devices| !devices.is_empty());
+    step.state.distrusted_fence_levels.insert(node, after);
+    step.state.distrusted_fence_levels.retain(|_, levels| !levels.is_empty());
     Ok(Reply::Done)
 }
 

@@ -1,4 +1,8 @@
-//! Fence devices that have reported a running node as off. They would report success without stopping it. From level 5 on.
+//! Fence levels with a device that has reported the running node as off, and so would report success without stopping it.
+//!
+//! From level 5 on. The record belongs to the level, so that editing a device does not replace a test.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -6,55 +10,50 @@ use super::LeveledDevice;
 use super::call::{CODE_OFF, CODE_ON, FenceSaid};
 use crate::engine::{NodeId, State};
 
-/// The devices that gave a definite answer while their node was running. Their secrets are masked.
+/// The levels that gave a definite answer while their node was running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PowerTest {
-    off: Vec<LeveledDevice>,
-    on: Vec<LeveledDevice>,
+    /// At least one device reported "off".
+    off: BTreeSet<u8>,
+    /// Every device reported "on".
+    on: BTreeSet<u8>,
 }
 
 impl PowerTest {
     /// `results` are those of the action `status`, in the order of `devices`.
     pub(crate) fn new(devices: &[LeveledDevice], results: &[FenceSaid]) -> Self {
-        let mut test = Self::default();
+        let mut test = Self { off: BTreeSet::new(), on: devices.iter().map(|device| device.level).collect() };
         for (device, result) in devices.iter().zip(results) {
-            let masked = LeveledDevice { device: device.device.masked(), ..*device };
-            match result {
-                FenceSaid::Ran { code: CODE_OFF, .. } => test.off.push(masked),
-                FenceSaid::Ran { code: CODE_ON, .. } => test.on.push(masked),
-                FenceSaid::Ran { .. } | FenceSaid::Absent | FenceSaid::Failed { .. } => {}
+            if !matches!(result, FenceSaid::Ran { code: CODE_ON, .. }) {
+                test.on.remove(&device.level);
+            }
+            if matches!(result, FenceSaid::Ran { code: CODE_OFF, .. }) {
+                test.off.insert(device.level);
             }
         }
         test
     }
-}
 
-fn contains(devices: &[LeveledDevice], device: &LeveledDevice) -> bool {
-    devices.iter().any(|other| other.is_same_device(device))
+    /// The distrusted levels after this test. An inconclusive result changes nothing.
+    pub(crate) fn applied_to(&self, distrusted: &BTreeSet<u8>) -> BTreeSet<u8> {
+        &(distrusted - &self.on) | &self.off
+    }
 }
 
 impl State {
-    pub(crate) fn distrusted(&self, node: NodeId) -> &[LeveledDevice] {
-        self.distrusted_fence_devices.get(&node).map_or(&[], Vec::as_slice)
-    }
-
-    /// The node's distrusted devices after a test. An inconclusive result changes nothing.
-    pub(crate) fn distrusted_after(&self, node: NodeId, test: &PowerTest) -> Vec<LeveledDevice> {
-        let mut devices = self.fence_topology(node);
-        devices
-            .retain(|it| contains(&test.off, it) || (contains(self.distrusted(node), it) && !contains(&test.on, it)));
-        devices.into_iter().map(|it| LeveledDevice { device: it.device.masked(), ..it }).collect()
+    pub(crate) fn distrusted_levels(&self, node: NodeId) -> BTreeSet<u8> {
+        self.distrusted_fence_levels.get(&node).cloned().unwrap_or_default()
     }
 
     /// Why one of these devices of a node does not count as fencing.
     pub(crate) fn distrust(&self, node: NodeId, devices: &[LeveledDevice]) -> Option<String> {
-        let distrusted = devices.iter().find(|device| contains(self.distrusted(node), device))?;
+        let distrusted = self.distrusted_fence_levels.get(&node)?;
+        let level = devices.iter().map(|device| device.level).find(|level| distrusted.contains(level))?;
         let name = self.name_of(node);
         Some(format!(
-            "{} has reported {name} as off while it was running, and does not count as fencing until `pkgctl fence test \
-             {name}` passes",
-            distrusted.device.agent
+            "a device on level {level} has reported {name} as off while it was running, and does not count as fencing \
+             until `pkgctl fence test {name}` passes"
         ))
     }
 }

@@ -20,6 +20,16 @@ pub struct LeveledDevice {
     pub(crate) device: FenceDevice,
 }
 
+/// An element of `GET /v1/fences/N/devices`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct DeviceView {
+    #[serde(flatten)]
+    pub device: LeveledDevice,
+    /// Its level does not count as fencing until it tests correctly.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub distrusted: bool,
+}
+
 impl LeveledDevice {
     pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = self.device.problems();
