@@ -33,8 +33,16 @@ pub(super) struct Runs {
     number: u64,
     /// The session under which the owner's hooks may still be running.
     owner_session: Option<SessionId>,
-    /// The latest role and its first failure, until the log has them.
-    pub unreported: Option<(NodeRole, Option<String>)>,
+    /// The latest outcome, until the log has it.
+    pub unreported: Option<Outcome>,
+}
+
+/// The local part of a [`HookResult`].
+#[derive(Clone, PartialEq)]
+pub(super) struct Outcome {
+    pub role: NodeRole,
+    pub is_empty: bool,
+    pub failure: Option<String>,
 }
 
 impl<P: Platform> EventLoop<P> {
@@ -111,22 +119,22 @@ impl<P: Platform> KeeperHost<P> {
             }));
             results.push(result);
         }
-        self.record_hooks(target, number, to, failure.clone());
+        self.record_hooks(target, number, Outcome { role: to, is_empty: results.is_empty(), failure: failure.clone() });
         if results.iter().any(|result| result.peek().is_none()) {
             let keeper_host = self.clone();
             let target = target.clone();
             spawn::<P>(async move {
                 let failure = join_all(results).await.into_iter().flatten().flatten().next();
-                keeper_host.record_hooks(&target, number, to, failure);
+                keeper_host.record_hooks(&target, number, Outcome { role: to, is_empty: false, failure });
             });
         }
         failure
     }
 
-    fn record_hooks(&self, target: &Target, number: u64, role: NodeRole, failure: Option<String>) {
+    fn record_hooks(&self, target: &Target, number: u64, outcome: Outcome) {
         self.ops.roles.with(&target.package, &target.resource.name, |record| {
             if record.runs.number == number {
-                record.runs.unreported = Some((role, failure));
+                record.runs.unreported = Some(outcome);
             }
         });
     }
@@ -178,8 +186,9 @@ impl<P: Platform> KeeperHost<P> {
                 continue;
             };
             let news = |state: &State| {
-                let (role, failure) = outcome.clone();
-                let result = HookResult { node: state.node_named(node)?, resource: resource.clone(), role, failure };
+                let Outcome { role, is_empty, failure } = outcome.clone();
+                let result =
+                    HookResult { node: state.node_named(node)?, resource: resource.clone(), role, is_empty, failure };
                 let known = state.stored_hook_failures(package);
                 (state.level >= Level::FIFTH && updated(known, &result) != known).then_some(result)
             };

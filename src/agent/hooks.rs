@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 
 use super::event_loop::{AgentEvent, EventLoop};
-use super::hook_runs::Runs;
+use super::hook_runs::{Outcome, Runs};
 use super::ops::KeeperHost;
 use super::parts::Part;
 use super::platform::Platform;
@@ -219,7 +219,7 @@ impl<P: Platform> KeeperHost<P> {
         let failure = self.run_hooks(target, Some(NodeRole::Owner), NodeRole::Lost).await;
         // The role lasts only a moment, so its failure would otherwise never be reported.
         if self.run_hooks(target, Some(NodeRole::Lost), NodeRole::Standby).await.is_none() && failure.is_some() {
-            let result = Some((NodeRole::Lost, failure));
+            let result = Some(Outcome { role: NodeRole::Lost, is_empty: false, failure });
             self.ops.roles.with(&target.package, &target.resource.name, |record| record.runs.unreported = result);
         }
     }

@@ -17,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
+use super::process::signal_all;
+use super::procfs;
 use crate::blocking;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::fence::metadata::METADATA_MAX_BYTES;
@@ -103,7 +105,7 @@ pub(super) async fn run_command(
     said
 }
 
-/// Kills a child's process group when it is dropped, also if the caller is cancelled.
+/// Kills a child's process group and descendants when it is dropped, also if the caller is cancelled.
 pub(super) struct ProcessGroup(Option<Pid>);
 
 impl ProcessGroup {
@@ -120,9 +122,10 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            let _ = killpg(group, Signal::SIGKILL);
-        }
+        let Some(group) = self.0 else { return };
+        // A wrapper such as timeout(1) has its own group. Its parent leads to it only while the leader is alive.
+        signal_all(&procfs::with_descendants(procfs::stat(group).map(|_| group)), Signal::SIGKILL);
+        let _ = killpg(group, Signal::SIGKILL);
     }
 }
 

@@ -16,6 +16,7 @@ const UNCONNECTED: &str = "07";
 /// A server opens its ports early, in one of its first processes. The limits bound the cost for a busy one.
 const PROCESSES_MAX: usize = 32;
 const DESCRIPTORS_MAX: usize = 256;
+const EPHEMERAL_MIN: u16 = 32768;
 
 /// The host's listeners, each with the inode of its socket.
 pub(crate) struct Listeners(Vec<(Listener, u64)>);
@@ -68,8 +69,9 @@ fn sockets(pid: Pid) -> impl Iterator<Item = u64> {
 /// The ports from which the kernel chooses when a program asks for any.
 fn ephemeral_ports() -> RangeInclusive<u16> {
     let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let mut bounds = text.split_whitespace().filter_map(|word| word.parse().ok());
-    bounds.next().unwrap_or(32768)..=bounds.next().unwrap_or(60999)
+    let mut bounds = text.split_whitespace().filter_map(|word| word.parse::<u16>().ok());
+    // A range that was widened for outgoing connections covers the ports of most services.
+    bounds.next().unwrap_or_default().max(EPHEMERAL_MIN)..=bounds.next().unwrap_or(u16::MAX)
 }
 
 fn parse(line: &str, protocol: Protocol) -> Option<(Listener, u64)> {

@@ -30,6 +30,22 @@ pub(crate) fn pids() -> Vec<Pid> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw)).collect()
 }
 
+/// These processes and their descendants, including those in other process groups.
+pub(crate) fn with_descendants(roots: impl IntoIterator<Item = Pid>) -> Vec<Pid> {
+    let mut found: Vec<Pid> = roots.into_iter().collect();
+    if found.is_empty() {
+        return found;
+    }
+    let mut others: Vec<(Pid, Pid)> = pids().into_iter().filter_map(|pid| Some((pid, stat(pid)?.parent))).collect();
+    others.retain(|(pid, _)| !found.contains(pid));
+    let mut next = 0;
+    while let Some(&current) = found.get(next) {
+        found.extend(others.extract_if(.., |(_, parent)| *parent == current).map(|(pid, _)| pid));
+        next += 1;
+    }
+    found
+}
+
 /// The most recently assigned process id.
 pub(crate) fn last_pid() -> Option<i32> {
     fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()

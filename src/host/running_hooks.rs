@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::process::signal_all;
 use super::procfs;
 use crate::atomic_file;
 use crate::resource::ProgramSpec;
@@ -70,12 +71,17 @@ impl RunningHooks {
                 Some(_) | None => {}
             }
         }
+        let mut processes: Vec<Pid> = running.iter().map(|record| Pid::from_raw(record.pid)).collect();
+        let is_alive = |pid: &Pid| procfs::stat(*pid).is_some();
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+            // A wrapper such as timeout(1) leaves the hook's process group.
+            processes = procfs::with_descendants(processes.into_iter().filter(is_alive));
+            signal_all(&processes, signal);
             for record in &running {
                 let _ = killpg(Pid::from_raw(record.pid), signal);
             }
             let exited = async {
-                while running.iter().any(Record::is_running) {
+                while processes.iter().any(is_alive) {
                     sleep(POLL_EVERY).await;
                 }
             };

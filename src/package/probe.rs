@@ -36,8 +36,11 @@ pub(crate) enum ProbeTest {
     Examine(Need),
     /// No other process listens where the health check expects the service.
     Port(SocketAddr),
-    /// No other process listens where the service does on its owner.
-    Listener(Listener),
+    /// No other process listens where the service does on its owner. `may_be_freed` if a takeover would first stop a package.
+    Listener {
+        wanted: Listener,
+        may_be_freed: bool,
+    },
     /// Only one of the package's devices has the filesystem's UUID.
     Uuid(Search),
     /// `exclusive` has the mount points and addresses that only the owner has.
@@ -89,8 +92,8 @@ pub enum ProbeOutcome {
 
 impl Probe {
     /// The test that a standby leaves a port free for a resource.
-    pub(crate) fn listener(resource: ResourceName, listener: Listener) -> Self {
-        Self { resource, key: "kind", test: ProbeTest::Listener(listener) }
+    pub(crate) fn listener(resource: ResourceName, wanted: Listener, may_be_freed: bool) -> Self {
+        Self { resource, key: "kind", test: ProbeTest::Listener { wanted, may_be_freed } }
     }
 
     /// Whether the probe can keep one of the package's filesystems or devices open.
@@ -104,7 +107,7 @@ impl Probe {
             ProbeOutcome::Passed => None,
             ProbeOutcome::Failed(what, remedy) => {
                 // The service may share the port, or stop the other process first.
-                let prevents_start = !matches!(self.test, ProbeTest::Listener(_));
+                let prevents_start = !matches!(self.test, ProbeTest::Listener { .. });
                 Some(Finding { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start })
             }
             ProbeOutcome::Unknown(why) => {

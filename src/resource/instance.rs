@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::launch::{Launch, daemon_problem};
 use super::{Place, Target};
+use crate::package::kind::filesystem::is_below;
 use crate::package::kind::{Hold, Verb};
 use crate::package::probe::Listener;
 use crate::package::{NodeName, Resource};
@@ -68,6 +69,12 @@ pub struct Evidence {
     /// It was started before the last boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_rebooted: bool,
+    /// The reboot has ended its processes, or removed the filesystems that it used.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) may_have_ended_at_boot: bool,
+    /// The mount points that it can use only on the owner.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) mount_points: Vec<String>,
     /// The ports of the last inspection, each with whether the one before saw it too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     listeners: Vec<(Listener, bool)>,
@@ -166,7 +173,7 @@ impl Instance {
 
     /// Whether a crash can explain why the service has no process.
     pub(crate) fn may_have_crashed(&self) -> bool {
-        self.evidence.has_rebooted || (!self.resource.is_unfenced() && !self.evidence.runs_elsewhere)
+        self.evidence.may_have_ended_at_boot || (!self.resource.is_unfenced() && !self.evidence.runs_elsewhere)
     }
 
     /// Records the ports on which the service listens now.
@@ -181,9 +188,13 @@ impl Instance {
         self.evidence.listeners.iter().filter(|(_, is_lasting)| *is_lasting).map(|(listener, _)| *listener)
     }
 
-    /// The instance as a reboot would leave it, if its stop command must still run then.
+    /// The instance as a reboot would leave it, if its stop command must and can still run then.
     pub(crate) fn after_reboot(&self) -> Option<Self> {
-        (matches!(self.resource.kind.hold(), Hold::Verbs(_)) && self.needs_stop_command()).then(|| Self {
+        let Hold::Verbs(verbs) = self.resource.kind.hold() else { return None };
+        let known = &self.evidence;
+        let script = verbs.command(Verb::Stop).into_iter().next()?;
+        let is_available = !known.mount_points.iter().any(|mount| is_below(&script, mount));
+        (is_available && self.needs_stop_command()).then(|| Self {
             began_us: None,
             started_us: self.started_us.map(|_| 0),
             leash: None,
@@ -191,6 +202,9 @@ impl Instance {
             evidence: Evidence {
                 has_processes: Some(false),
                 has_rebooted: true,
+                may_have_ended_at_boot: known.may_have_ended_at_boot
+                    || known.has_processes == Some(true)
+                    || !known.mount_points.is_empty(),
                 stop_failure: self.evidence.stop_failure.clone(),
                 ..Evidence::default()
             },

@@ -96,8 +96,7 @@ pub(crate) async fn stop_without_lease<H: Host>(
     let is_stopped = stopped.is_ok() || {
         let probed = call(host, target, verbs, Verb::Probe, target.resource.stop_timeout).await;
         probed.is_ok_and(|(_, Ran { code, .. })| {
-            // After a reboot, nothing can be running from the package's filesystems.
-            let is_unmounted = instance.evidence.has_rebooted && verbs.lacks_files(code);
+            let is_unmounted = instance.evidence.may_have_ended_at_boot && verbs.lacks_files(code);
             verbs.is_gone(code) || (verbs.is_down(code) && instance.may_have_crashed()) || is_unmounted
         })
     };

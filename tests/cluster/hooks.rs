@@ -7,8 +7,10 @@ use super::outages::{logging, until_notified};
 use super::stops::script;
 use super::updates::{expect, init, pid, program, start};
 
-/// Waits while `NAME.slow.ROLE.NODE` exists, and fails while `NAME.fails.ROLE.NODE` does.
-const BECOME: &str = "while [ -e $0.slow.$1.$PKG_NODE ]; do sleep 0.1; done
+/// Waits while `NAME.slow.ROLE.NODE` exists, and fails while `NAME.fails.ROLE.NODE` does. `timeout` has its own process
+/// group.
+const BECOME: &str = "[ -n \"$INNER\" ] || { INNER=1 timeout 600 $0 $1; exit; }
+while [ -e $0.slow.$1.$PKG_NODE ]; do sleep 0.1; done
 [ ! -e $0.fails.$1.$PKG_NODE ] || exit 1
 [ $1 = standby ] || sleep 100${PKG_NODE#n} &
 echo $1 >$0.$PKG_NODE";

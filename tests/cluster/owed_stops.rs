@@ -59,13 +59,13 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     expect(ctl("clear testpkg1 --node n1"), 0, "cleared");
     expect(ctl("halt testpkg1"), 0, "stopped in the whole cluster");
 
-    // The file survives the reboot, so the node still runs its stop.
+    // The file survives the reboot, so the node still runs its stop, once the script is available.
     assert!(is_active("n1"));
+    let unmounted = format!("{control}.unmounted");
+    fs::rename(&control, &unmounted).unwrap();
     bench.lab.power_on("n1").unwrap();
-    bench.agent_up("n1");
-    bench.until("n1 has registered", || {
-        let has_registered = bench.cluster()["cluster"]["nodes"][0]["session"].is_number();
-        assert!(!has_registered || !is_active("n1"), "n1 has given the all-clear without a stop");
-        has_registered
-    });
+    until_status("n1 may still run the service: the stop failed");
+    fs::rename(&unmounted, &control).unwrap();
+    bench.until("the stop is confirmed", || !ctl("status").1.contains("may still run"));
+    assert!(!is_active("n1"));
 }

@@ -22,7 +22,7 @@ pub(super) fn report(step: &mut Step, package: &PackageName, result: &HookResult
         let event = NewEvent::new(kind, format!("on {name}, {}", failure.describe()));
         step.record(event.package(package).node(Some(name.clone())));
     }
-    let why = format!("{name} has run the hooks of the role {}", result.role.word());
+    let why = format!("{name} now has the role {}", result.role.word());
     store(step, package, result.node, failures, &why);
     Ok(Reply::Done)
 }

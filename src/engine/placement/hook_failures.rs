@@ -15,6 +15,9 @@ pub struct HookResult {
     pub(crate) node: NodeId,
     pub(crate) resource: ResourceName,
     pub(crate) role: NodeRole,
+    /// The role has no hooks on this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_empty: bool,
     /// The first hook that has failed or is overdue, and how.
     pub(crate) failure: Option<String>,
 }
@@ -42,6 +45,9 @@ pub(crate) fn updated(known: &[HookFailure], result: &HookResult) -> Vec<HookFai
             failures.push(failure.clone());
         } else if failure.result.role == NodeRole::Owner && result.role != NodeRole::Owner {
             failures.push(HookFailure { is_current: false, ..failure.clone() });
+        } else if result.is_empty && result.role != NodeRole::Owner {
+            // Nothing has completed the failed demotion.
+            failures.push(failure.clone());
         }
     }
     failures.extend(result.failure.is_some().then(|| HookFailure { result: result.clone(), is_current: true }));
@@ -84,18 +90,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_promotion_is_remembered_until_one_succeeds() {
+    fn a_failure_is_remembered_until_a_hook_makes_up_for_it() {
         let result = |role, has_failed: bool| HookResult {
             node: NodeId(1),
             resource: "hooks".parse().unwrap(),
             role,
+            is_empty: role == NodeRole::Stopped,
             failure: has_failed.then(|| "exit code 1".to_owned()),
         };
         let mut failures = Vec::new();
         for (role, has_failed, current) in [
             (NodeRole::Owner, true, &[true][..]),
             (NodeRole::Standby, true, &[false, true]),
-            (NodeRole::Stopped, false, &[false]),
+            (NodeRole::Stopped, false, &[false, true]),
+            (NodeRole::Standby, false, &[false]),
             (NodeRole::Owner, false, &[]),
         ] {
             failures = updated(&failures, &result(role, has_failed));

@@ -202,16 +202,14 @@ impl State {
                 && (package.wishes.apart_from.contains(&other.definition.name)
                     || other.definition.wishes.apart_from.contains(&package.name))
         };
-        if probed.listeners.is_empty() || self.packages.values().any(is_displaced) {
-            return None;
-        }
+        let may_be_freed = !probed.listeners.is_empty() && self.packages.values().any(is_displaced);
         let owners_address = self.nodes.get(&owner)?.address.ip();
         let own_address = self.nodes.get(&standby)?.address.ip();
         let probe = |(resource, mut listener): (ResourceName, Listener)| {
             if listener.address.ip() == owners_address {
                 listener.address.set_ip(own_address);
             }
-            Probe::listener(resource, listener)
+            Probe::listener(resource, listener, may_be_freed)
         };
         Some(probed.listeners.iter().cloned().map(probe).collect())
     }

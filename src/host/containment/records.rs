@@ -10,7 +10,6 @@ use std::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::atomic_file::{self, AtomicFile, PRIVATE, sync_parent};
-use crate::package::kind::{Hold, Verb};
 use crate::resource::inspector::Instances;
 use crate::resource::instance::Instance;
 
@@ -43,8 +42,7 @@ impl Records {
             fs::read(&owed_path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let found = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice::<Saved>(&bytes).ok());
         let of_this_boot = found.filter(|saved| saved.boot_id == boot_id).map(|saved| saved.instances);
-        let current =
-            of_this_boot.clone().unwrap_or_else(|| owed.iter().filter(|it| has_script(it)).cloned().collect());
+        let current = of_this_boot.clone().unwrap_or_else(|| owed.clone());
         let instances = Instances::default();
         instances.with(|all| all.extend(current.into_iter().map(|one| (one.place.clone(), one))));
         let saved = Mutex::new(Saved { boot_id, instances: of_this_boot.unwrap_or_default(), owed });
@@ -81,15 +79,4 @@ impl Records {
         new.sync_and_commit()?;
         sync_parent(&self.owed_path)
     }
-}
-
-/// A script on the package's own filesystem cannot be run after a reboot.
-fn has_script(instance: &Instance) -> bool {
-    let Hold::Verbs(verbs) = instance.resource.kind.hold() else { return false };
-    let Some(script) = verbs.command(Verb::Stop).into_iter().next() else { return false };
-    let exists = Path::new(&script).exists();
-    if !exists {
-        tracing::warn!(package = %instance.place.package, "cannot run the stop that the reboot interrupted: {script} does not exist");
-    }
-    exists
 }

@@ -79,9 +79,9 @@ async fn exercise(test: &ProbeTest) -> ProbeOutcome {
             let _exclusive = VALIDATING.write().await;
             blocking::run("listeners", move || port(address)).await
         }
-        &ProbeTest::Listener(wanted) => {
+        &ProbeTest::Listener { wanted, may_be_freed } => {
             let _exclusive = VALIDATING.write().await;
-            blocking::run("listeners", move || listener(wanted)).await
+            blocking::run("listeners", move || listener(wanted, may_be_freed)).await
         }
         ProbeTest::Uuid(search) => return unique_uuid(search).await,
         ProbeTest::Filesystem(name) => {
@@ -174,7 +174,7 @@ fn port(address: SocketAddr) -> ProbeOutcome {
     Passed
 }
 
-fn listener(wanted: Listener) -> ProbeOutcome {
+fn listener(wanted: Listener, may_be_freed: bool) -> ProbeOutcome {
     if !Listeners::read().conflict_with(wanted) {
         return Passed;
     }
@@ -183,10 +183,11 @@ fn listener(wanted: Listener) -> ProbeOutcome {
         Protocol::Udp => ("UDP", 'u'),
     };
     let port = wanted.address.port();
-    Failed(
-        format!("another process listens on {protocol} port {port}, which the service uses on its owner"),
-        format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"),
-    )
+    let what = format!("another process listens on {protocol} port {port}, which the service uses on its owner");
+    if may_be_freed {
+        return Unknown(what);
+    }
+    Failed(what, format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"))
 }
 
 async fn unique_uuid(Search { uuid, devices }: &Search) -> ProbeOutcome {
@@ -272,7 +273,7 @@ async fn validate(program: &ProgramResource, exclusive: &[String]) -> ProbeOutco
     let what = format!("'validate' fails: {}", quoted(&why));
     let missing = exclusive.iter().find(|name| is_missing(&why, name)).cloned();
     match missing.or(links::mount_of(links::paths_in(&why).collect(), exclusive.to_vec()).await) {
-        Some(name) => needs_owner(&name),
+        Some(name) => Unknown(format!("{what}, perhaps for lack of {name}, which only the owner has")),
         None => failed(what, "correct the service's configuration on that node"),
     }
 }

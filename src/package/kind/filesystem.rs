@@ -217,7 +217,7 @@ pub fn is_systems_own(path: &str) -> bool {
 }
 
 /// Whether `path` is `directory` or is inside it.
-pub(in crate::package) fn is_below(path: &str, directory: &str) -> bool {
+pub(crate) fn is_below(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
