@@ -13,7 +13,7 @@ use crate::replica::tool;
 /// In the work directory during a rewind.
 const STASH: &str = "own";
 /// The beginnings of the names that belong to the data or to a running server.
-const DATABASE: [&str; 14] = [
+const DATABASE: [&str; 15] = [
     "PG_VERSION",
     "backup_label",
     "backup_manifest",
@@ -28,6 +28,7 @@ const DATABASE: [&str; 14] = [
     "recovery.",
     "standby.signal",
     "tablespace_map",
+    super::relations::LOST,
 ];
 const CERTIFICATES: [&str; 4] = [".crl", ".crt", ".key", ".pem"];
 const SETTINGS_AND_LOGS: [&str; 3] = [".conf", ".csv", ".log"];

@@ -115,6 +115,9 @@ impl Postgresql {
             log(&format!("the primary has lost {path}, which this copy may still have"));
             verdict = Verdict::Unreplicated;
         }
+        if let Some(defect) = self.defect.as_ref().filter(|_| !rebuild.replace && self.standby.clones >= CLONES_MAX) {
+            bail!("{defect}, even after a clone; check the primary's files, then run `pkgctl replica rebuild`");
+        }
         match self.standby.obstacle {
             _ if rebuild.replace || !is_ours || self.defect.is_some() => {}
             // An earlier controller found the evidence. This one uses up the permission, and compares the copies again.
