@@ -3,10 +3,11 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::bond::{self, Binding, Role};
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
+use crate::host::clock::wall_now;
 use crate::package::kind::systemd::{default_job, is_timer};
 
 /// The modification time of a file here is when a persistent timer last fired.
@@ -68,7 +69,7 @@ pub(super) fn skip_missed_runs(unit: &str) -> Result<(), String> {
     let stamp = Path::new(STAMPS).join(format!("stamp-{unit}"));
     let touch = || -> io::Result<()> {
         fs::create_dir_all(STAMPS)?;
-        File::create(&stamp)?.set_modified(SystemTime::now())
+        File::create(&stamp)?.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0))
     };
     touch().map_err(|error| format!("cannot update {}: {error}", stamp.display()))
 }

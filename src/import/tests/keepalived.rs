@@ -147,7 +147,7 @@ fn restarted_service_becomes_a_hook_and_started_service_a_resource() {
     assert!(text.contains("unit = \"haproxy\"") && !text.contains("every-node"), "{text}");
     let timer = one("", "notify_master \"systemctl start a.timer\"\nnotify_backup \"systemctl stop a.timer\"");
     let text = package(&timer, "v");
-    assert!(text.contains("unit = \"a.timer\"") && crate::package::parse("v", &text).is_ok(), "{text}");
+    assert!(text.contains("unit = \"a.timer\"") && crate::package::parse("v", text).is_ok(), "{text}");
     let instance = |name: &str, ip: u8| {
         format!(
             "vrrp_instance {name} {{\n interface e0\n virtual_ipaddress {{\n 192.0.2.{ip}\n }}\n notify_master \"systemctl start x\"\n\
