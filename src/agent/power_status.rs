@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 use super::ask::AgentRequest;
 use super::event_loop::PROPOSAL_WITHIN;
 use super::fencing::Fencer;
@@ -18,7 +20,18 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Fencer<P> {
     /// The combined power status. A device's answer is recorded if the node responded both before and after it.
-    pub(super) async fn power_status(&self, node: NodeId, name: &NodeName, devices: &[LeveledDevice]) -> FenceSaid {
+    ///
+    /// The future is boxed, because it both answers and makes calls to peers. An in-process transport's type would be recursive.
+    pub(super) fn power_status<'a>(
+        &'a self,
+        node: NodeId,
+        name: &'a NodeName,
+        devices: &'a [LeveledDevice],
+    ) -> BoxFuture<'a, FenceSaid> {
+        Box::pin(self.test_power_status(node, name, devices))
+    }
+
+    async fn test_power_status(&self, node: NodeId, name: &NodeName, devices: &[LeveledDevice]) -> FenceSaid {
         let before = self.responding_session(node).await;
         let results = self.query(devices, name, FenceVerb::Status).await;
         let test = PowerTest::new(devices, &results);
