@@ -332,6 +332,7 @@ mod tests {
             ("duplicate", "duplicate_gone"),
             ("stop_owed", "stop_confirmed"),
             ("outside_writes", "outside_writes_gone"),
+            ("hook_failed", "hook_recovered"),
         ];
         let critical = EVENTS.iter().filter(|(_, severity)| *severity == Severity::Critical);
         assert!(critical.map(|(kind, _)| *kind).eq(ends.map(|(problem, _)| problem)));
