@@ -56,7 +56,11 @@ impl Services {
                 let bound_to = existing.get(job).map(|binding| binding.resource_unit(job));
                 let is_taken = wanted.contains(job) || bound_to.is_some_and(|other| wanted.contains(other));
                 if bound_to == Some(unit) || !is_taken {
-                    if bound_to != Some(unit) && self.bus().await?.peek(job).await?.is_active().await? {
+                    // After `Unit=` has changed on the owner, the new job may already run. The active lease lets it continue.
+                    let is_leased = binding.is_some() && loaded.is_active().await?;
+                    if bound_to != Some(unit) && !is_leased && self.bus().await?.peek(job).await?.is_active().await? {
+                        // The timer's drop-in still names the previous job.
+                        jobs.insert(bond::service_of(unit));
                         is_complete = false;
                         continue;
                     }

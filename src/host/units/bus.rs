@@ -79,6 +79,11 @@ pub(super) trait Unit {
     /// Since systemd 249.
     #[zbus(property(emits_changed_signal = "false"))]
     fn upholds(&self) -> zbus::Result<Vec<String>>;
+    /// Since systemd 249.
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn on_success(&self) -> zbus::Result<Vec<String>>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn on_failure(&self) -> zbus::Result<Vec<String>>;
 }
 
 #[proxy(interface = "org.freedesktop.systemd1.Timer", default_service = "org.freedesktop.systemd1")]

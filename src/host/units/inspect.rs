@@ -25,7 +25,7 @@ pub(crate) struct Preflight {
     pub stop_timeout: Option<Millis>,
     /// Why no package can run the unit, and the remedy.
     pub unsuitable: Option<(String, String)>,
-    /// The timers, sockets and path units that it pulls in, each as a problem and its remedy.
+    /// The timers, sockets, path units and handlers that it pulls in, each as a problem and its remedy.
     pub triggers: Vec<(String, String)>,
     /// Why lease expiry would not stop the service, and the remedy.
     pub escape: Option<(String, String)>,
@@ -72,11 +72,23 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
         escape = Some((problem, format!("{remedy}, or set unfenced = true to accept the risk")));
     }
     let triggers = dependencies.triggers.iter().filter(|trigger| !siblings.contains(&trigger.as_str()));
+    let mut triggers: Vec<_> = triggers.map(|trigger| pulled_in(unit, trigger)).collect();
+    for (setting, handlers) in
+        [("OnSuccess", loaded.unit.on_success().await), ("OnFailure", loaded.unit.on_failure().await)]
+    {
+        for handler in handlers.unwrap_or_default().into_iter().filter(|handler| !siblings.contains(&handler.as_str()))
+        {
+            triggers.push((
+                format!("{service} starts {handler} through {setting}=, which can run on a node that no longer owns the package"),
+                "if it does more than notify, move its command into ExecStartPost= or ExecStopPost=".to_owned(),
+            ));
+        }
+    }
     Ok(Preflight {
         start_timeout: root.start_timeout(unit).await?,
         stop_timeout: Some(Millis::from(loaded.stop_timeout().await?)),
         unsuitable: None,
-        triggers: triggers.map(|trigger| pulled_in(unit, trigger)).collect(),
+        triggers,
         escape,
     })
 }
