@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::kind::{Hold, Replicated, Steering};
@@ -41,6 +42,8 @@ pub(crate) enum ProbeTest {
         wanted: Listener,
         may_be_freed: bool,
     },
+    /// The routes to these networks can be given a floating source address.
+    SourceRoutes(Vec<IpNet>),
     /// Only one of the package's devices has the filesystem's UUID.
     Uuid(Search),
     /// `exclusive` has the mount points and addresses that only the owner has.
@@ -164,6 +167,9 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, sta
         }
         if let Some(ip) = resource.kind.hold().address().filter(|ip| ip.address.is_ipv6() && !ip.device.is_empty()) {
             add("device", ProbeTest::Ipv6(ip.device.clone()));
+        }
+        if !resource.kind.source_for().is_empty() {
+            add("source_for", ProbeTest::SourceRoutes(resource.kind.source_for().to_vec()));
         }
         if let Some(container) = resource.kind.container() {
             add("image", ProbeTest::Podman(container.image.clone()));

@@ -8,6 +8,8 @@ use super::templates::on;
 
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const REMOTE: &str = "10.99.0.5";
+/// The administrator has a routing rule for it.
+const NAS: &str = "10.98.0.5";
 const REMOTE6: &str = "fd00:99::5";
 const FLOATING6: &str = "fd00:7::100";
 const ALL_ROUTING: &str =
@@ -68,6 +70,11 @@ fn the_floating_address_is_the_source_only_on_the_owner_and_never_for_the_infras
             &format!("ip route add default via {gateway} && ip address add fd00:7::{host}/64 dev eth0 nodad"),
         );
         on(&bench, node, "ip -6 route add default via fd00:7::99");
+        on(
+            &bench,
+            node,
+            &format!("ip route add default via {other_gateway} table 100 && ip rule add to {NAS} table 100"),
+        );
     }
     let untouched = output(&bench, "n1", ALL_ROUTING).unwrap();
     let is_untouched = |node: &str| output(&bench, node, ALL_ROUTING).unwrap() == untouched;
@@ -75,15 +82,30 @@ fn the_floating_address_is_the_source_only_on_the_owner_and_never_for_the_infras
     bench.run_definition(&definition("0.0.0.0/0"));
     assert!(is_source("n1") && is_floating(&bench, "n1", &gateway.to_string()) && is_untouched("n2"));
     infrastructure_keeps_the_nodes_address(&bench);
+    assert!(output(&bench, "n1", &format!("ip route get {NAS} ipproto tcp dport 2049")).unwrap().contains("table 100"));
+
+    let routes = |verb| {
+        format!(
+            "seq 0 1000 | awk '{{ print \"route {verb} 10.50.\" int($1 / 256) \".\" $1 % 256 \" dev eth0\" }}' | ip -b -"
+        )
+    };
+    on(&bench, "n1", &routes("add"));
+    bench.until("no outdated route is used", || !is_floating(&bench, "n1", REMOTE));
+    let (code, said) = bench.try_ctl("n3", &["doctor"]);
+    assert!(code == 1 && said.contains("more than 1000 routes"), "{said}");
+    on(&bench, "n1", &routes("delete"));
+    bench.ctl("n3", &["check", "testpkg1"]);
 
     let other = "name = 'other'\nnodes = ['n1']\n[[resource]]\nkind = 'ip'\naddress = '10.77.0.101/24'\nsource_for = ['10.99.0.0/24']";
     let (code, said) = apply(&bench, other);
     assert!(code != 0 && said.contains("overlaps 0.0.0.0/0"), "{said}");
 
-    on(&bench, "n1", &format!("ip route replace default via {other_gateway} && ip rule del pref 32765"));
+    on(&bench, "n1", &format!("ip route replace default via {other_gateway} && ip rule del ipproto tcp dport 2049"));
     let expected = format!("via {other_gateway} dev eth0 table 7421 src {}", floating_address(0));
     let route = || output(&bench, "n1", &format!("ip route get {REMOTE}")).unwrap();
-    bench.until("the new gateway is used, and the rule is restored", || route().contains(&expected));
+    bench.until("the new gateway is used, and the rule is restored", || {
+        route().contains(&expected) && !is_floating(&bench, "n1", &format!("{REMOTE} ipproto tcp dport 2049"))
+    });
 
     bench.ctl("n3", &["maintenance", "on", "testpkg1"]);
     assert_eq!(apply(&bench, &definition("10.99.0.0/16")).0, 0);

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
@@ -22,6 +23,7 @@ use crate::host::clock::boot_now;
 use crate::host::fence_agent::{self, Keep};
 use crate::host::listeners::Listeners;
 use crate::host::netlink::nft::Nft;
+use crate::host::netlink::source::{family_of, routes_to};
 use crate::host::{secrets, users, uuid};
 use crate::package::ProgramResource;
 use crate::package::kind::container::PODMAN;
@@ -82,6 +84,10 @@ async fn exercise(test: &ProbeTest) -> ProbeOutcome {
         &ProbeTest::Listener { wanted, may_be_freed } => {
             let _exclusive = VALIDATING.write().await;
             blocking::run("listeners", move || listener(wanted, may_be_freed)).await
+        }
+        ProbeTest::SourceRoutes(networks) => {
+            let networks = networks.clone();
+            blocking::run("routes", move || source_routes(&networks)).await
         }
         ProbeTest::Uuid(search) => return unique_uuid(search).await,
         ProbeTest::Filesystem(name) => {
@@ -188,6 +194,15 @@ fn listener(wanted: Listener, may_be_freed: bool) -> ProbeOutcome {
         return Unknown(what);
     }
     Failed(what, format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"))
+}
+
+fn source_routes(networks: &[IpNet]) -> ProbeOutcome {
+    let Some(first) = networks.first() else { return Passed };
+    match routes_to(family_of(first.addr()), networks) {
+        Ok(Ok(_)) => Passed,
+        Ok(Err(excess)) => failed(excess.to_string(), "list smaller networks"),
+        Err(error) => Unknown(error.to_string()),
+    }
 }
 
 async fn unique_uuid(Search { uuid, devices }: &Search) -> ProbeOutcome {

@@ -19,9 +19,11 @@ use super::route::{PROTOCOL, Route};
 use super::socket::{Protocol, Socket};
 
 pub(crate) const SOURCE_TABLE: u32 = 7421;
-pub(crate) const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
+const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// Directly before the main table, so that the administrator's rules take precedence.
 const PRIORITY: u32 = 32_765;
+/// Maximum number of routes that are copied from the main table.
+const ROUTES_MAX: usize = 1000;
 const METRIC: u32 = 1;
 /// SMB, NFS, iSCSI and NVMe. Their sessions belong to the node, and pkgctl does not know all of their servers.
 const STORAGE_PORTS: [u16; 4] = [445, 2049, 3260, 4420];
@@ -174,6 +176,21 @@ pub(crate) fn table_routes(
     }
 }
 
+/// The main table has more routes to the networks in `source_for` than are copied.
+#[derive(Debug, thiserror::Error)]
+#[error("more than {ROUTES_MAX} routes lead to the networks in `source_for`")]
+pub(crate) struct TooManyRoutes;
+
+/// The main table's routes that lead to a part of these networks.
+pub(crate) fn routes_to(
+    family: AddressFamily,
+    networks: &[IpNet],
+) -> Result<Result<Vec<TableRoute>, TooManyRoutes>, NetlinkError> {
+    let overlaps = |to: &IpNet| networks.iter().any(|network| network.contains(to) || to.contains(network));
+    let routes = table_routes(family, MAIN_TABLE, overlaps)?;
+    Ok(if routes.len() <= ROUTES_MAX { Ok(routes) } else { Err(TooManyRoutes) })
+}
+
 impl Route {
     /// Adds a route to [`SOURCE_TABLE`], or replaces the one to its destination.
     pub(crate) fn set_table_route(&mut self, route: &TableRoute) -> Result<(), NetlinkError> {
@@ -187,19 +204,30 @@ impl Route {
 
     /// Makes this node's own traffic consult [`SOURCE_TABLE`]. Existing rules are kept.
     pub(crate) fn add_source_rules(&mut self, family: AddressFamily) -> Result<(), NetlinkError> {
-        let storage = STORAGE_PORTS.into_iter().map(|port| {
-            let mut rule = rule(family, PRIORITY - 1, MAIN_TABLE);
+        let last = rule(family, SOURCE_TABLE);
+        let mut is_out_of_order = false;
+        for port in STORAGE_PORTS {
+            let mut rule = rule(family, MAIN_TABLE);
             rule.attributes.push(RuleAttribute::IpProtocol(IpProtocol::Tcp));
             rule.attributes.push(RuleAttribute::DestinationPortRange(RulePortRange { start: port, end: port }));
-            rule
-        });
-        for rule in storage.chain([rule(family, PRIORITY, SOURCE_TABLE)]) {
-            match self.request("add a routing rule", RouteNetlinkMessage::NewRule(rule), NLM_F_CREATE | NLM_F_EXCL) {
-                Err(e) if e.refusal() != Some(Errno::EEXIST) => return Err(e),
+            is_out_of_order |= self.add_rule(rule)?;
+        }
+        // Rules of one priority apply in the order in which they were added.
+        if is_out_of_order {
+            match self.request("delete a routing rule", RouteNetlinkMessage::DelRule(last.clone()), 0) {
+                Err(e) if e.refusal() != Some(Errno::ENOENT) => return Err(e),
                 Ok(()) | Err(_) => {}
             }
         }
-        Ok(())
+        self.add_rule(last).map(drop)
+    }
+
+    /// Returns false if the rule exists.
+    fn add_rule(&mut self, rule: RuleMessage) -> Result<bool, NetlinkError> {
+        match self.request("add a routing rule", RouteNetlinkMessage::NewRule(rule), NLM_F_CREATE | NLM_F_EXCL) {
+            Err(e) if e.refusal() == Some(Errno::EEXIST) => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 
     /// Deletes the rules that carry pkgctl's mark, in these families.
@@ -224,12 +252,12 @@ impl Route {
 }
 
 /// A rule for traffic that originates on this node. Only IPv4 can also limit it to traffic that has no source address yet.
-fn rule(family: AddressFamily, priority: u32, table: u32) -> RuleMessage {
+fn rule(family: AddressFamily, table: u32) -> RuleMessage {
     let mut rule = RuleMessage::default();
     rule.header.family = family;
     rule.header.action = RuleAction::ToTable;
     rule.attributes = vec![
-        RuleAttribute::Priority(priority),
+        RuleAttribute::Priority(PRIORITY),
         RuleAttribute::Table(table),
         RuleAttribute::Iifname("lo".to_owned()),
         RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL)),

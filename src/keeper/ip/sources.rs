@@ -11,15 +11,13 @@ use super::source_table::{self, Destination};
 use super::worker::{Held, Phase, Worker};
 use crate::engine::HolderTime;
 use crate::host::netlink::NetlinkError;
-use crate::host::netlink::source::{FAMILIES, MAIN_TABLE, SOURCE_TABLE, family_of, table_routes};
+use crate::host::netlink::source::{FAMILIES, SOURCE_TABLE, TooManyRoutes, family_of, routes_to, table_routes};
 use crate::keeper_protocol::Place;
 
 /// How often the main table is read again. Route events would cost more on a router, whose routes change by the thousand.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// With a large main table, the pause is this many times as long as the refresh.
 const PAUSE_FACTOR: u32 = 20;
-/// Maximum number of routes that are copied from the main table.
-const ROUTES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub(super) struct Sources {
@@ -49,8 +47,8 @@ impl Sources {
 enum SourceError {
     #[error("{0}; `source_for` needs a kernel with policy routing, and routing table {SOURCE_TABLE} for itself")]
     Netlink(#[from] NetlinkError),
-    #[error("more than {ROUTES_MAX} routes lead to the networks in `source_for`; list smaller networks")]
-    TooManyRoutes,
+    #[error("{0}; list smaller networks")]
+    TooManyRoutes(#[from] TooManyRoutes),
 }
 
 fn has_source_for(held: &Held) -> bool {
@@ -93,7 +91,15 @@ impl Worker {
         let results = FAMILIES.map(|family| self.sync_sources(family, None));
         let error = results.into_iter().find_map(Result::err).map(|e| e.to_string());
         if let Some(error) = error.as_ref().filter(|_| error != self.sources.error) {
-            self.note(None, format!("cannot update the routes that select a floating source address: {error}"));
+            let affected = self.held.iter().filter(|(_, held)| has_source_for(held));
+            let packages: BTreeSet<_> = affected.map(|(place, _)| place.package.clone()).collect();
+            let text = format!("cannot update the routes that select a floating source address: {error}");
+            if packages.is_empty() {
+                self.note(None, text.clone());
+            }
+            for package in &packages {
+                self.note(Some(package), text.clone());
+            }
         }
         self.sources.error = error;
         let now = self.now();
@@ -131,24 +137,22 @@ impl Worker {
             return Ok(present.iter().try_for_each(|route| self.route.delete_table_route(route))?);
         }
         let Some(infrastructure) = &self.sources.infrastructure else { return Ok(()) };
-        let overlaps = |to: &IpNet| destinations.iter().any(|it| it.network.contains(to) || to.contains(&it.network));
-        let main = table_routes(family, MAIN_TABLE, overlaps)?;
-        let fits = main.len() <= ROUTES_MAX;
-        let wanted = source_table::compute(&destinations, if fits { &main } else { &[] }, infrastructure);
+        let networks: Vec<IpNet> = destinations.iter().map(|it| it.network).collect();
+        let main = routes_to(family, &networks)?;
+        // Without the main table's routes, traffic has the node's own source. Outdated copies could lose it.
+        let wanted = source_table::compute(&destinations, main.as_deref().unwrap_or_default(), infrastructure);
         // The exceptions must exist before the routes that cover them.
         let (exceptions, routes): (Vec<_>, Vec<_>) =
             wanted.values().filter(|route| !present.contains(route)).partition(|route| route.source.is_none());
         for route in exceptions.into_iter().chain(routes) {
             self.route.set_table_route(route)?;
         }
-        if !fits {
-            return Err(SourceError::TooManyRoutes);
-        }
         let (exceptions, routes): (Vec<_>, Vec<_>) =
             present.iter().filter(|route| !wanted.contains_key(&route.to)).partition(|route| route.source.is_none());
         for route in routes.into_iter().chain(exceptions) {
             self.route.delete_table_route(route)?;
         }
+        main?;
         Ok(self.route.add_source_rules(family)?)
     }
 }
