@@ -9,7 +9,7 @@ use super::templates::on;
 const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 const REMOTE: &str = "10.99.0.5";
 /// The administrator has a routing rule for it.
-const NAS: &str = "10.98.0.5";
+const NAS: &str = "10.60.0.5";
 const REMOTE6: &str = "fd00:99::5";
 const FLOATING6: &str = "fd00:7::100";
 const ALL_ROUTING: &str =
