@@ -69,9 +69,6 @@ pub struct Evidence {
     /// It was started before the last boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_rebooted: bool,
-    /// The reboot has ended its processes, or removed the filesystems that it used.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) may_have_ended_at_boot: bool,
     /// The mount points that it can use only on the owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) mount_points: Vec<String>,
@@ -173,7 +170,7 @@ impl Instance {
 
     /// Whether a crash can explain why the service has no process.
     pub(crate) fn may_have_crashed(&self) -> bool {
-        self.evidence.may_have_ended_at_boot || (!self.resource.is_unfenced() && !self.evidence.runs_elsewhere)
+        !self.resource.is_unfenced() && !self.evidence.runs_elsewhere
     }
 
     /// Records the ports on which the service listens now.
@@ -202,9 +199,7 @@ impl Instance {
             evidence: Evidence {
                 has_processes: Some(false),
                 has_rebooted: true,
-                may_have_ended_at_boot: known.may_have_ended_at_boot
-                    || known.has_processes == Some(true)
-                    || !known.mount_points.is_empty(),
+                runs_elsewhere: known.runs_elsewhere,
                 stop_failure: self.evidence.stop_failure.clone(),
                 ..Evidence::default()
             },

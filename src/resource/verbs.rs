@@ -95,10 +95,7 @@ pub(crate) async fn stop_without_lease<H: Host>(
     // Many stop commands fail if the service is already stopped. A generic error of `status` does not prove that.
     let is_stopped = stopped.is_ok() || {
         let probed = call(host, target, verbs, Verb::Probe, target.resource.stop_timeout).await;
-        probed.is_ok_and(|(_, Ran { code, .. })| {
-            let is_unmounted = instance.evidence.may_have_ended_at_boot && verbs.lacks_files(code);
-            verbs.is_gone(code) || (verbs.is_down(code) && instance.may_have_crashed()) || is_unmounted
-        })
+        probed.is_ok_and(|(_, ran)| verbs.is_gone(ran.code) || (verbs.is_down(ran.code) && instance.may_have_crashed()))
     };
     host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     if is_stopped { Ok(()) } else { stopped.map(drop) }

@@ -183,10 +183,6 @@ impl Verbs for OcfResource {
         code == Some(7)
     }
 
-    fn lacks_files(&self, code: Option<i32>) -> bool {
-        matches!(code, Some(2 | 5 | 6))
-    }
-
     fn is_gone(&self, code: Option<i32>) -> bool {
         self.is_down(code)
     }

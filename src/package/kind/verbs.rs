@@ -55,11 +55,6 @@ pub trait Verbs: Debug + Send + Sync {
     /// Whether this exit code of [`Verb::Probe`] shows that the service is down.
     fn is_down(&self, code: Option<i32>) -> bool;
 
-    /// Whether this exit code of [`Verb::Probe`] shows that the node lacks files which the service needs.
-    fn lacks_files(&self, _code: Option<i32>) -> bool {
-        false
-    }
-
     /// Whether this exit code of [`Verb::Ask`] proves that the service is not running, so that no further failed checks
     /// are needed.
     fn is_gone(&self, code: Option<i32>) -> bool;
