@@ -3,11 +3,13 @@
 //! PostgreSQL removes a file only after the commit that drops it. A file that has vanished is therefore lost if a later query still
 //! finds it in the catalog. Only vanished files are looked up, so an old gap that every copy shares causes no failover.
 //!
-//! Replay recreates a missing file with empty pages, so a file with a new birth time has vanished too.
+//! Replay recreates a missing file with empty pages, so a file with a new birth time has vanished too. A file that was created and
+//! deleted between two listings is found from the catalog's new rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,7 @@ const INVENTORY: &str = "relations";
 pub(super) const LOST: &str = "pgsql_tmp.lost";
 const DEFAULT_TABLESPACE: u32 = 1663;
 const GLOBAL_TABLESPACE: u32 = 1664;
+const OLDEST_RUNNING_XID: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot()) % 4294967296";
 
 /// The directories of relations, relative to the data directory.
 type Inventory = BTreeMap<String, Listing>;
@@ -33,15 +36,27 @@ type Inventory = BTreeMap<String, Listing>;
 struct Listing {
     /// Of `PG_VERSION`. It changes if replay copies a whole database again, which renews every file.
     version_born: Option<u128>,
-    /// The birth time by file number, or 0 if the filesystem has none.
-    files: BTreeMap<u32, u128>,
+    /// The birth time by file name, or 0 if it is unknown.
+    files: BTreeMap<String, u128>,
+    #[serde(default)]
+    checked: Option<Checked>,
+}
+
+/// The state when a directory was last compared with the catalog.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+struct Checked {
+    /// Of the directory. It changes when a file is created or deleted.
+    modified: Option<SystemTime>,
+    /// A relation is new if both its transaction and its file number are.
+    oldest_running_xid: u32,
+    highest_file: u32,
 }
 
 impl Listing {
-    fn vanished_since(&self, known: &Self) -> BTreeSet<u32> {
+    fn vanished_since(&self, known: &Self) -> BTreeSet<String> {
         let is_renewed = self.version_born.is_some() && self.version_born != known.version_born;
-        let is_gone = |file, born| self.files.get(file).is_none_or(|current| current != born && !is_renewed);
-        known.files.iter().filter(|(file, born)| is_gone(*file, *born)).map(|(file, _)| *file).collect()
+        let is_gone = |file: &str, born| self.files.get(file).is_none_or(|current| current != born && !is_renewed);
+        known.files.iter().filter(|(file, born)| is_gone(file, *born)).map(|(file, _)| file.clone()).collect()
     }
 }
 
@@ -65,29 +80,42 @@ pub(super) fn forget(directory: &Directory) -> Result<()> {
 
 /// Looks up the files that have vanished since the last call, and records a lost one.
 pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
+    let oldest_running_xid = link.execute(OLDEST_RUNNING_XID, QUICK).await?.parse()?;
     let directory = site.directory.clone();
     let version = site.version;
-    let read = move || (directory.note(INVENTORY).unwrap_or_default(), list(&directory.data, version));
+    let read =
+        move || (directory.note(INVENTORY).unwrap_or_default(), list(&directory.data, version, oldest_running_xid));
     let (known, mut current): (Inventory, Inventory) = spawn_blocking(read).await?;
     let mut lost = None;
     let mut is_complete = true;
-    for (path, listing) in &known {
-        let mut vanished = current.get(path).unwrap_or(&Listing::default()).vanished_since(listing);
-        if vanished.is_empty() {
+    let unlisted = Listing { checked: known.get("global").and_then(|global| global.checked), ..Listing::default() };
+    let paths: BTreeSet<String> = known.keys().chain(current.keys()).cloned().collect();
+    for path in &paths {
+        let before = known.get(path).unwrap_or(&unlisted);
+        let listing = current.entry(path.clone()).or_default();
+        let mut vanished = listing.vanished_since(before);
+        let since = before.checked.filter(|since| listing.checked.is_some_and(|now| now.modified != since.modified));
+        if since.is_none() && before.checked.is_some() {
+            listing.checked = before.checked;
+        }
+        if vanished.is_empty() && since.is_none() {
             continue;
         }
-        match still_in_catalog(&site.directory.data, link, path, &vanished).await {
-            Ok(listed) => {
-                vanished = listed;
-                lost = lost.or(vanished.first().map(|file| format!("{path}/{file}\n{}", listing.files[file])));
+        let born = |file: &String| before.files.get(file).copied().unwrap_or_default();
+        match needed_files(&site.directory.data, link, path, &vanished, since).await {
+            Ok(needed) => {
+                vanished = needed;
+                lost = lost.or(vanished.first().map(|file| format!("{path}/{file}\n{}", born(file))));
             }
             // The next call tries again. A database that refuses connections is reported separately.
-            Err(_) => is_complete = false,
+            Err(_) => {
+                is_complete = false;
+                listing.checked = before.checked;
+            }
         }
-        for file in vanished {
-            current.entry(path.clone()).or_default().files.insert(file, listing.files[&file]);
-        }
+        listing.files.extend(vanished.iter().map(|file| (file.clone(), born(file))));
     }
+    current.retain(|_, listing| listing.version_born.is_some() || !listing.files.is_empty());
     let directory = site.directory.clone();
     let record = move || {
         match lost {
@@ -104,18 +132,32 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     spawn_blocking(record).await?
 }
 
-/// Lists the first segment of each main fork. Later segments come and go with the size of the relation.
-fn list(data: &Path, version: u32) -> Inventory {
+/// Lists the segments of each main fork. PostgreSQL empties the segments of a relation that shrinks, but does not delete them.
+fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
     let in_base = names(&data.join("base")).into_iter().map(|database| format!("base/{database}"));
     let all = in_base.chain(["global".to_owned()]).chain(locations::databases_in_tablespaces(data, version));
     let mut inventory = Inventory::new();
     for path in all.filter(|path| identify(path).is_some()) {
         let directory = data.join(&path);
-        let file = |name: &String| Some((name.parse().ok()?, born(&directory.join(name))?));
+        let modified = fs::metadata(&directory).and_then(|metadata| metadata.modified()).ok();
+        let file = |name: &String| file_number(name).and_then(|_| Some((name.clone(), born(&directory.join(name))?)));
         let files = names(&directory).iter().filter_map(file).collect();
-        inventory.insert(path, Listing { version_born: born(&directory.join("PG_VERSION")), files });
+        let checked = Some(Checked { modified, oldest_running_xid, highest_file: 0 });
+        inventory.insert(path, Listing { version_born: born(&directory.join("PG_VERSION")), files, checked });
+    }
+    // All databases take their file numbers from one counter.
+    let highest =
+        inventory.values().flat_map(|listing| listing.files.keys()).filter_map(|name| file_number(name)).max();
+    for checked in inventory.values_mut().filter_map(|listing| listing.checked.as_mut()) {
+        checked.highest_file = highest.unwrap_or_default();
     }
     inventory
+}
+
+/// The relation's file number, if the name is that of a main fork's segment, such as `16384` or `16384.1`.
+fn file_number(name: &str) -> Option<u32> {
+    let (file, segment) = name.split_once('.').unwrap_or((name, "0"));
+    segment.parse::<u32>().ok().and(file.parse().ok())
 }
 
 /// The OIDs of the tablespace and the database that a directory belongs to.
@@ -128,7 +170,14 @@ fn identify(path: &str) -> Option<(u32, u32)> {
     }
 }
 
-async fn still_in_catalog(data: &Path, link: &mut Link, path: &str, files: &BTreeSet<u32>) -> Result<BTreeSet<u32>> {
+/// The vanished files that the catalog still lists, and the missing files of the relations that are newer than `since`.
+async fn needed_files(
+    data: &Path,
+    link: &mut Link,
+    path: &str,
+    vanished: &BTreeSet<String>,
+    since: Option<Checked>,
+) -> Result<BTreeSet<String>> {
     let Some((tablespace, database)) = identify(path) else { return Ok(BTreeSet::new()) };
     // Read before the catalog, like the other files. Without this file, the database admits no session to ask.
     let has_version = data.join(path).join("PG_VERSION").exists();
@@ -139,20 +188,43 @@ async fn still_in_catalog(data: &Path, link: &mut Link, path: &str, files: &BTre
     );
     let row = link.execute(&describe, QUICK).await?;
     let name = match row.split(' ').collect::<Vec<_>>()[..] {
-        [_, "t", _] if !has_version => return Ok(files.clone()),
+        [_, "t", _] if !has_version => return Ok(vanished.clone()),
         [name, _, "t"] => String::from_utf8(hex::decode(name)?)?,
         _ => return Ok(BTreeSet::new()),
     };
-    let numbers: Vec<String> = files.iter().map(u32::to_string).collect();
-    // A replica has no files for unlogged tables, and an extension's access method may use none. The lookup finds some system
-    // catalogs under any tablespace, so the path is compared too.
+    let mut link = link.to_database(&name);
+    let mut suspects = vanished.clone();
+    if let Some(Checked { oldest_running_xid, highest_file, .. }) = since {
+        let select = format!(
+            "SELECT string_agg(relfilenode::text, ' ') FROM pg_class
+            WHERE relfilenode > '{highest_file}' AND age(xmin) <= age('{oldest_running_xid}'::xid) AND {}
+            AND pg_stat_file(pg_relation_filepath(oid), true) IS NULL",
+            is_stored_in(path, "relfilenode")
+        );
+        suspects.extend(link.execute(&select, QUICK).await?.split_whitespace().map(str::to_owned));
+    }
+    if suspects.is_empty() {
+        return Ok(suspects);
+    }
+    // A second query, with a newer snapshot, excludes a relation that was dropped during the first.
+    let numbers: Vec<String> = suspects.iter().filter_map(|name| Some(file_number(name)?.to_string())).collect();
     let select = format!(
         "SELECT string_agg(file::text, ' ') FROM unnest('{{{}}}'::oid[]) file
-        JOIN pg_class ON pg_class.oid = pg_filenode_relation({tablespace}, file)
-        WHERE relpersistence = 'p' AND relam < 16384 AND pg_relation_filepath(pg_class.oid) = E{} || '/' || file",
+        JOIN pg_class ON pg_class.oid = pg_filenode_relation({tablespace}, file) WHERE {}",
         numbers.join(","),
-        literal(path)
+        is_stored_in(path, "file")
     );
-    let listed = link.to_database(&name).execute(&select, QUICK).await?;
-    Ok(listed.split_whitespace().filter_map(|file| file.parse().ok()).collect())
+    let listed: BTreeSet<u32> =
+        link.execute(&select, QUICK).await?.split_whitespace().filter_map(file_number).collect();
+    suspects.retain(|name| file_number(name).is_some_and(|file| listed.contains(&file)));
+    Ok(suspects)
+}
+
+/// A condition on `pg_class`. A replica has no files for unlogged tables, and an extension's access method may use none.
+/// `pg_filenode_relation` finds some system catalogs under any tablespace, so the path is compared too.
+fn is_stored_in(path: &str, file: &str) -> String {
+    format!(
+        "relpersistence = 'p' AND relam < 16384 AND pg_relation_filepath(pg_class.oid) = E{} || '/' || {file}",
+        literal(path)
+    )
 }

@@ -156,6 +156,30 @@ fn a_file_that_replay_recreates_is_still_lost(pair: &Pair) {
     assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
 }
 
+fn a_new_file_and_a_later_segment_are_missed_too(pair: &Pair) {
+    let until_cloned = |clones| {
+        pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
+        pair.is_whole_with("n1");
+    };
+    // An empty segment is what remains of a table that has shrunk below 1 GB.
+    let segment = listed_file(pair, "n2", "orders") + ".1";
+    let name = segment.rsplit('/').next().unwrap();
+    let clones = pair.clones("n2");
+    pair.shell("n2", &format!("touch {segment}; until grep -qF {name} main.pkgctl/relations; do sleep 0.1; done"));
+    pair.shell("n2", &format!("rm {segment}"));
+    until_cloned(clones);
+
+    // The controller never sees this file.
+    listed_file(pair, "n2", "orders");
+    let controller = pair.bench.freeze_role("n2", "replica-controller");
+    pair.sql("n1", "CREATE TABLE young ()").unwrap();
+    pair.until_sql("n2", "SELECT count(*) FROM young", "0");
+    pair.shell("n2", &format!("rm main/{}", pair.sql("n2", "SELECT pg_relation_filepath('young')").unwrap()));
+    pair.bench.lab.thaw(&controller).unwrap();
+    until_cloned(clones + 1);
+    assert_eq!(pair.sql("n2", "SELECT count(*) FROM young").as_deref(), Ok("0"));
+}
+
 /// `cp -a` restores the files and their times, but keeps the directories, as merging a disk snapshot does.
 fn a_reverted_tablespace_is_cloned(pair: &Pair) {
     pair.shell("n2", "until grep -q pg_tblspc main.pkgctl/tablespace-stamps; do sleep 0.1; done");
@@ -194,6 +218,7 @@ fn deleted_and_reverted_files_never_replace_the_good_copy() {
     assert_eq!((pair.clones("n1"), pair.clones("n2")), (0, 1));
     a_replica_that_has_lost_files_is_not_promoted(&pair);
     a_file_that_replay_recreates_is_still_lost(&pair);
+    a_new_file_and_a_later_segment_are_missed_too(&pair);
     a_reverted_tablespace_is_cloned(&pair);
     a_damaged_primary_does_not_rewind_the_good_copy(&pair);
 }
