@@ -34,6 +34,31 @@ fn a_move_waits_while_clients_are_served(pair: &Pair) {
     pair.is_whole_with("n2");
 }
 
+/// Without the record of the final WAL position, n1 would be promoted.
+fn a_move_that_loses_quorum_loses_no_commit(pair: &Pair) {
+    let bench = &pair.bench;
+    let token = bench.token();
+    let postmaster = pair.postmaster("n2").unwrap();
+    bench.make_leader("n3");
+    std::thread::scope(|scope| {
+        scope.spawn(|| pair.ctl("move testpkg1"));
+        let status = || bench.try_ctl("n2", &["status", "testpkg1"]).1;
+        bench.until("n2 begins to stop", || status().lines().nth(1).is_some_and(|row| row.contains(" moving ")));
+        let frozen = ["n1", "n3"].map(|node| bench.freeze_role(node, "agent"));
+        let has_stopped = || postmaster.again().is_none();
+        bench.until("the primary has stopped", has_stopped);
+        pair.holds_for(Duration::from_secs(3), "the first attempt times out", &true, has_stopped);
+        // This discards the requests that they have not read.
+        for agent in frozen.concat() {
+            bench.lab.kill(&agent).unwrap();
+        }
+    });
+    bench.wait_for_new_ownership(token);
+    assert_eq!(bench.owner(), "n2");
+    assert_eq!(pair.sql("n2", "TABLE unsent").as_deref(), Ok("1"));
+    bench.wait_for_all_nodes();
+}
+
 #[lab]
 fn a_move_loses_no_commit_and_a_shutdown_keeps_the_unsent_ones() {
     // The target may go without progress for a thirtieth of this time.
@@ -46,6 +71,7 @@ fn a_move_loses_no_commit_and_a_shutdown_keeps_the_unsent_ones() {
     expect(pair.ctl("move testpkg1"), 1, "n2 remains the primary");
     assert_eq!(pair.sql("n2", "TABLE unsent").as_deref(), Ok("1"));
     expect(pair.ctl("run testpkg1"), 0, "runs on n2");
+    a_move_that_loses_quorum_loses_no_commit(&pair);
     expect(pair.ctl("node drain n2"), 1, "was restarted on n2");
     expect(pair.ctl("node undrain n2"), 0, "accepts packages again");
     pair.halt();
