@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::event_loop::{AgentEvent, EventLoop};
-use super::lifecycle::mount_points;
 use super::parts::Part;
 use super::platform::Platform;
 use super::spawn;
@@ -147,10 +146,8 @@ impl<P: Platform> EventLoop<P> {
                 Some(Instance::new(place.clone(), node.name.clone(), resource.clone(), required))
             });
             let Some(unrecorded) = unrecorded else { continue };
-            let mount_points = self.consensus.read(|state| mount_points(state, &place.package));
             inspector.instances().with(|all| {
                 let instance = all.entry(place.clone()).or_insert(unrecorded);
-                instance.evidence.mount_points = mount_points;
                 instance.leash = Some(*pid);
                 instance.started_us.get_or_insert(inspector.now_us());
             });

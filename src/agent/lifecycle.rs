@@ -47,8 +47,7 @@ impl<P: Platform> KeeperHost<P> {
             inspector.set_unfenced(unit, target.resource.is_unfenced());
         }
         let new = Instance::new(place.clone(), target.node.clone(), target.resource.clone(), must_be_contained);
-        let mut new = Instance { began_us: Some(inspector.now_us()), ..new };
-        new.evidence.mount_points = consensus.read(|state| mount_points(state, &target.package));
+        let new = Instance { began_us: Some(inspector.now_us()), ..new };
         instances.with(|all| all.entry(place.clone()).or_insert(new).operation = Some(Verb::Start));
         if target.resource.is_unfenced() {
             // The node owes the stop even if it loses power during the start.
@@ -264,10 +263,6 @@ impl<P: Platform> KeeperHost<P> {
     fn inspector_for(&self, target: &Target) -> Option<&dyn Inspector> {
         self.platform.inspector().filter(|_| target.resource.has_leased_processes())
     }
-}
-
-pub(super) fn mount_points(state: &State, package: &PackageName) -> Vec<String> {
-    state.packages.get(package).map(|entry| state.mount_points(&entry.definition)).unwrap_or_default()
 }
 
 /// The instance with fresh evidence, and whether its leash is open. If the inspection fails, the old evidence is used.

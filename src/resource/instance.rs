@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::launch::{Launch, daemon_problem};
 use super::{Place, Target};
-use crate::package::kind::filesystem::is_below;
 use crate::package::kind::{Hold, Verb};
 use crate::package::probe::Listener;
 use crate::package::{NodeName, Resource};
@@ -69,9 +68,6 @@ pub struct Evidence {
     /// It was started before the last boot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_rebooted: bool,
-    /// The mount points that it can use only on the owner.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) mount_points: Vec<String>,
     /// The ports of the last inspection, each with whether the one before saw it too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     listeners: Vec<(Listener, bool)>,
@@ -185,13 +181,10 @@ impl Instance {
         self.evidence.listeners.iter().filter(|(_, is_lasting)| *is_lasting).map(|(listener, _)| *listener)
     }
 
-    /// The instance as a reboot would leave it, if its stop command must and can still run then.
+    /// The instance as a reboot would leave it, if its stop command must run then.
     pub(crate) fn after_reboot(&self) -> Option<Self> {
-        let Hold::Verbs(verbs) = self.resource.kind.hold() else { return None };
-        let known = &self.evidence;
-        let script = verbs.command(Verb::Stop).into_iter().next()?;
-        let is_available = !known.mount_points.iter().any(|mount| is_below(&script, mount));
-        (is_available && self.needs_stop_command()).then(|| Self {
+        let has_command = matches!(self.resource.kind.hold(), Hold::Verbs(_));
+        (has_command && self.needs_stop_command()).then(|| Self {
             began_us: None,
             started_us: self.started_us.map(|_| 0),
             leash: None,
@@ -199,7 +192,7 @@ impl Instance {
             evidence: Evidence {
                 has_processes: Some(false),
                 has_rebooted: true,
-                runs_elsewhere: known.runs_elsewhere,
+                runs_elsewhere: self.evidence.runs_elsewhere,
                 stop_failure: self.evidence.stop_failure.clone(),
                 ..Evidence::default()
             },

@@ -69,3 +69,28 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     bench.until("the stop is confirmed", || !ctl("status").1.contains("may still run"));
     assert!(!is_active("n1"));
 }
+
+/// The service has a process, and its status is 1 after a reboot, as with a stale PID file.
+const DAEMON: &str = "case $1 in
+start) touch $0.$PKG_NODE; sleep 999 >/dev/null 2>&1 & ;;
+stop) [ ! -e $0.broken ] && rm -f $0.$PKG_NODE ;;
+status) [ -e $0.$PKG_NODE ] || exit 3; [ ! -e $0.dead.$PKG_NODE ] ;;
+esac";
+
+#[lab]
+fn a_failed_status_after_a_reboot_does_not_confirm_the_stop() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    let control = script(&bench, "control", DAEMON);
+    let status = || bench.try_ctl("n3", &["status"]).1;
+    start(&bench, "testpkg1", &format!("[[resource]]\nkind = 'script'\nscript = {control:?}\nunfenced = true\n"));
+    bench.wait_for_all_nodes();
+    bench.lab.power_off("n1").unwrap();
+    for flag in ["broken", "dead.n1"] {
+        fs::write(format!("{control}.{flag}"), "").unwrap();
+    }
+    bench.lab.power_on("n1").unwrap();
+    bench.until("the stop is owed", || status().contains("n1 may still run the service: the stop failed"));
+    fs::remove_file(format!("{control}.broken")).unwrap();
+    bench.until("the stop is confirmed", || !status().contains("may still run"));
+    assert!(!fs::exists(format!("{control}.n1")).unwrap());
+}
