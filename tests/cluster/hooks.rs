@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use super::bench::Bench;
+use super::bench::{Bench, plain};
 use super::outages::{logging, until_notified};
 use super::stops::script;
+use super::two_nodes::{run, until_both_vote, until_status};
 use super::updates::{expect, init, pid, program, start};
 
 /// Waits while `NAME.slow.ROLE.NODE` exists, and fails while `NAME.fails.ROLE.NODE` does. `timeout` has its own process
@@ -117,4 +118,26 @@ fn every_result_of_a_hook_is_reported_and_no_hook_outlasts_its_role() {
     a_slow_hook_counts_once_it_succeeds(&hooks);
     a_slow_hook_ends_with_its_role(&hooks);
     harmless_hooks_need_no_fencing(&hooks);
+}
+
+#[lab]
+fn a_takeover_in_two_node_mode_runs_the_hooks() {
+    let Some(bench) = Bench::founded_with(&["n1", "n2"], "vm", plain) else { return };
+    bench.join("n2");
+    let hooks = Hooks { script: script(&bench, "become", BECOME), bench };
+    let bench = &hooks.bench;
+    bench.run_definition(&format!("name = 'testpkg1'\nnodes = ['n1', 'n2']\n{}", hooks.definition("unfenced")));
+    until_both_vote(bench);
+    expect(run(bench, "n2", "cluster two-node on"), 0, "two-node mode is on");
+    until_both_vote(bench);
+
+    hooks.set("fails.owner.n2");
+    bench.lab.power_off("n1").unwrap();
+    until_status(bench, "n2", "fence confirm n1");
+    expect(run(bench, "n2", "fence confirm n1"), 1, "a hook has not succeeded");
+    hooks.unset("fails.owner.n2");
+    bench.lab.power_on("n1").unwrap();
+    bench.until("n1 has become a standby", || hooks.role("n1") == "standby");
+    until_both_vote(bench);
+    expect(run(bench, "n2", "move testpkg1"), 0, "moved from n2 to n1");
 }
