@@ -10,7 +10,7 @@ use futures::future::join_all;
 use super::event_loop::{AgentEvent, EventLoop};
 use super::platform::Platform;
 use super::spawn;
-use crate::engine::{State, VoterTime};
+use crate::engine::{LogIndex, State, VoterTime};
 use crate::keeper_protocol::{Hosts, SOURCE_ADDRESSES, ToKeeper};
 use crate::package::kind::Hold;
 use crate::package::secret::is_secret_name;
@@ -23,6 +23,8 @@ const HOST_OPTIONS: [&str; 6] = ["ip", "ipaddr", "host", "hostname", "server", "
 pub(super) struct Infrastructure {
     /// What the current keeper has received.
     pub(super) sent: Option<Hosts>,
+    /// The hosts in the state, and its index.
+    listed: (LogIndex, BTreeSet<String>),
     resolved: Hosts,
     next_lookup: VoterTime,
     is_resolving: bool,
@@ -45,7 +47,13 @@ impl<P: Platform> EventLoop<P> {
         if !self.current || self.keeper.as_ref().is_none_or(|keeper| keeper.version < SOURCE_ADDRESSES) {
             return;
         }
-        let hosts = self.consensus.read(hosts);
+        let listed = &mut self.infrastructure.listed;
+        self.consensus.read(|state| {
+            if listed.0 != state.applied {
+                *listed = (state.applied, hosts(state));
+            }
+        });
+        let hosts = listed.1.clone();
         self.resolve_names(&hosts, now);
         let hosts: Hosts = hosts.iter().map(|host| (host.clone(), self.infrastructure.addresses_of(host))).collect();
         if self.infrastructure.sent.as_ref() != Some(&hosts) {
