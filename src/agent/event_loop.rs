@@ -23,12 +23,12 @@ use super::platform::Platform;
 use super::runner::{Runner, START_SLOT_TIMEOUT, STARTS_MAX};
 use super::session_tracker::SessionTracker;
 use super::sole_voter::AbsentPeer;
+use super::spawn;
 use super::stalled_change::StalledChange;
 use super::takeover::Takeover;
 use super::two_node::PeerWatch;
 use super::versions::MemberVersions;
 use super::view::{LocalView, Published};
-use super::{spawn, units};
 use crate::api::local::Local;
 use crate::engine::command::Entry;
 use crate::engine::lane::Lane;
@@ -351,9 +351,7 @@ impl<P: Platform> EventLoop<P> {
             AgentEvent::Resolved(hosts) => self.infrastructure.record(hosts),
             AgentEvent::Pinged(results) => self.pings.record(&results),
             AgentEvent::Finished { key, succeeded } => {
-                if key == units::KEY && !succeeded {
-                    (self.units, self.units_checked_at) = (None, None);
-                }
+                self.unit_task_finished(&key, succeeded);
                 self.in_flight.finish(&key, succeeded, self.platform.now());
             }
             AgentEvent::Reached { host, keepers, asked } => self.reached(host, keepers, asked),

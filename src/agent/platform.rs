@@ -167,6 +167,12 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Ok(true) }
     }
 
+    /// Returns when systemd has reloaded its units, which can remove a binding or give a timer another job.
+    #[doc(hidden)]
+    fn await_unit_reload(&self) -> impl Future<Output = Result<(), String>> + Send {
+        std::future::pending()
+    }
+
     /// The inspector of processes and units for containment checks; none on a platform without real processes.
     #[doc(hidden)]
     fn inspector(&self) -> Option<&dyn Inspector> {

@@ -12,7 +12,8 @@ use super::spawn;
 use crate::engine::{NodeId, State};
 use crate::resource::inspector::Inspector;
 
-pub(super) const KEY: &str = "units";
+const KEY: &str = "units";
+const RELOAD_KEY: &str = "unit reload";
 /// Interval for verifying the bindings, which `systemctl revert` or configuration management can remove.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Retry delay if a unit was running outside pkgctl.
@@ -41,6 +42,9 @@ impl<P: Platform> EventLoop<P> {
         }
         self.units_due = (!wanted.is_empty()).then(|| now + POLL_INTERVAL);
         self.units = Some(wanted.clone());
+        if !wanted.is_empty() {
+            self.await_unit_reload();
+        }
         let (platform, back) = (self.platform.clone(), self.to_self.clone());
         spawn::<P>(async move {
             let succeeded = match platform.bind_units(wanted).await {
@@ -59,6 +63,26 @@ impl<P: Platform> EventLoop<P> {
             };
             let _ = back.send(AgentEvent::Finished { key: KEY.to_owned(), succeeded }).await;
         });
+    }
+
+    fn await_unit_reload(&mut self) {
+        if !self.in_flight.begin(RELOAD_KEY, self.platform.now()) {
+            return;
+        }
+        let platform = self.platform.clone();
+        let back = self.to_self.clone();
+        spawn::<P>(async move {
+            let succeeded = platform.await_unit_reload().await.is_ok();
+            let _ = back.send(AgentEvent::Finished { key: RELOAD_KEY.to_owned(), succeeded }).await;
+        });
+    }
+
+    /// Has the units bound again after a failed attempt, or after a reload of systemd.
+    pub(super) fn unit_task_finished(&mut self, key: &str, succeeded: bool) {
+        if (key == KEY && !succeeded) || (key == RELOAD_KEY && succeeded) {
+            self.units = None;
+            self.units_checked_at = None;
+        }
     }
 }
 

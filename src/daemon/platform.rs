@@ -208,6 +208,10 @@ impl Platform for HostPlatform {
         self.services.prepare(&units).await
     }
 
+    async fn await_unit_reload(&self) -> Result<(), String> {
+        self.services.await_reload().await
+    }
+
     fn inspector(&self) -> Option<&dyn Inspector> {
         Some(self.inspector.as_ref())
     }

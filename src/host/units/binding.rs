@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
+use futures::StreamExt;
+
 use super::bond::{self, Binding, Role};
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use super::{Services, blocking, container};
@@ -90,6 +92,17 @@ impl Services {
             self.bus().await?.manager.reload().await.map_err(systemd_error)?;
         }
         Ok(is_complete)
+    }
+
+    /// Returns when systemd has reloaded its units.
+    pub(crate) async fn await_reload(&self) -> UnitResult<()> {
+        let mut signals = self.bus().await?.manager.receive_reloading().await.map_err(systemd_error)?;
+        while let Some(signal) = signals.next().await {
+            if signal.args().is_ok_and(|args| !args.active) {
+                return Ok(());
+            }
+        }
+        Err("the connection to systemd was lost".to_owned())
     }
 
     /// Unbinds all of this agent's units, each as soon as it has stopped.

@@ -40,6 +40,8 @@ pub(super) trait Units {
     #[zbus(property(emits_changed_signal = "false"))]
     fn system_state(&self) -> zbus::Result<String>;
     #[zbus(signal)]
+    fn reloading(&self, active: bool) -> zbus::Result<()>;
+    #[zbus(signal)]
     fn job_removed(&self, id: u32, job: OwnedObjectPath, unit: String, result: String) -> zbus::Result<()>;
 }
 
