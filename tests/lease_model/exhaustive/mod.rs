@@ -9,13 +9,14 @@
 //! Sessions share only the log, knowledge and restarts, which are modelled. New owners act immediately, which is the
 //! worst case. `lockstep.rs` compares the model with `Holder`, `Promiser`, `Retirement` and `apply` after every step of
 //! random walks. The model's steps `Longer` and `SayShorter` (rule 4a) and `Supersede` (rule 5) correspond to
-//! `keeper::core::own_session`. `two_node.rs` adds the lease rules of two-node mode.
+//! `keeper::core::own_session`. `two_node.rs` adds the lease rules of two-node mode, and `pause.rs` paused nodes.
 //!
 //! The default bounds take seconds. `cargo test --release --test lease_model -- --ignored --nocapture` uses larger
 //! ones, and is slow and memory-intensive.
 
 mod lockstep;
 mod model;
+mod pause;
 mod state;
 mod two_node;
 

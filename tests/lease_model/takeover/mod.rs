@@ -14,7 +14,7 @@ mod model;
 mod search;
 mod state;
 
-use model::Feature::{self, Demotion, Expiry, ModeSwitch, ThirdNode};
+use model::Feature::{self, Demotion, Expiry, KeeperRestart, ModeSwitch, ThirdNode};
 use model::{Bounds, Violation, Weakening};
 use search::explore;
 
@@ -31,6 +31,11 @@ fn takeover_is_safe_while_nodes_give_up_their_votes() {
 #[lab_test::extended]
 fn takeover_is_safe_while_sessions_expire() {
     holds(2, &[Expiry]);
+}
+
+#[lab_test::extended]
+fn takeover_is_safe_after_a_keeper_has_restarted_in_the_same_boot() {
+    holds(2, &[KeeperRestart]);
 }
 
 #[lab_test::extended]

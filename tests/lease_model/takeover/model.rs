@@ -13,7 +13,7 @@ pub enum Weakening {
     SingleStep,
     /// P3: the learner is not promoted.
     NoPromotion,
-    /// P4: a session from an earlier boot counts.
+    /// P4: a session from an earlier boot counts, as it would if a container's boots were told apart by `boot_id` alone.
     AnyBoot,
     /// P4: an uncommitted session counts.
     UnappliedSession,
@@ -57,6 +57,8 @@ pub enum Violation {
 pub enum Step {
     Reboot,
     RestartAgent,
+    /// Both daemons restart within one boot. The node's record of its `Register` remains.
+    RestartKeeper,
     LearnTerm,
     /// Wins an election with its own vote and that of this node, which may be itself.
     Elect(usize),
@@ -93,6 +95,7 @@ pub enum Command {
 pub enum Feature {
     Demotion,
     Expiry,
+    KeeperRestart,
     ModeSwitch,
     ThirdNode,
 }
@@ -123,6 +126,7 @@ impl Bounds {
             match feature {
                 Feature::Demotion => steps.push(Append(Demote(peer))),
                 Feature::Expiry => steps.extend([Expire(me), Expire(peer)].map(Append)),
+                Feature::KeeperRestart => steps.push(RestartKeeper),
                 Feature::ModeSwitch => steps.extend([SetTwoNode(false), SetTwoNode(true)].map(Append)),
                 Feature::ThirdNode => {
                     steps.extend([Elect(THIRD), Commit(THIRD)]);
@@ -165,12 +169,15 @@ impl Bounds {
         let node = &world.nodes[me];
         let peer = &world.nodes[1 - me];
         match step {
-            Step::Reboot => true,
+            Step::Reboot | Step::RestartKeeper => true,
             Step::RestartAgent => node.leads || node.attempt != Attempt::Idle,
             Step::LearnTerm => peer.term > node.term,
             Step::Elect(voter) => !node.leads && wins_election(world, me, voter),
             Step::Replicate => {
+                // P9.
+                let refuses = peer.applied_state().two_node && peer.log.last().voters == [1 << (1 - me); 2];
                 node.leads
+                    && !refuses
                     && peer.term <= node.term
                     && (peer.term < node.term
                         || peer.applied < node.applied
@@ -227,6 +234,10 @@ impl Bounds {
         match step {
             Step::Reboot => world.power_cycle(me),
             Step::RestartAgent => world.nodes[me].restart_agent(),
+            Step::RestartKeeper => {
+                world.lapse(me);
+                world.nodes[me].restart_agent();
+            }
             Step::LearnTerm => follow(world, me, world.nodes[peer].term),
             Step::Elect(voter) => {
                 world.nodes[me].term += 1;

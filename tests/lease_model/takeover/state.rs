@@ -8,10 +8,10 @@ pub const THIRD: usize = 2;
 /// Room for the search's entries and for those that a recovery adds.
 const LOG_MAX: usize = 8;
 
-/// What a log says about a node's running keeper.
+/// What a log says about the keepers of a node's current boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Session {
-    /// The keeper has not registered. A session of an earlier boot may remain.
+    /// No keeper has registered. A session of an earlier boot may remain.
     Unregistered,
     Live,
     /// The session is live in this log, but its holder has stopped.
