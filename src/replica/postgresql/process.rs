@@ -198,8 +198,13 @@ impl Server {
         Ok(self.connection.as_ref().context(NOT_OPEN)?.1.duplicate())
     }
 
+    /// The controller's own link, whose session is already open.
+    pub(super) fn own_link(&mut self) -> Result<&mut Link> {
+        Ok(&mut self.connection.as_mut().context(NOT_OPEN)?.1)
+    }
+
     pub(super) async fn execute(&mut self, sql: &str, limit: Duration) -> Result<String> {
-        self.connection.as_mut().context(NOT_OPEN)?.1.execute(sql, limit).await
+        self.own_link()?.execute(sql, limit).await
     }
 
     pub(super) async fn query<T: DeserializeOwned>(&mut self, query: &str) -> Result<T> {

@@ -58,10 +58,10 @@ impl Postgresql {
     }
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
-    async fn required_position(&self, status: Option<&Status>) -> Result<u64> {
-        if let Some(mut link) = self.server.as_ref().and_then(|server| server.new_link().ok()) {
+    async fn required_position(&mut self, status: Option<&Status>) -> Result<u64> {
+        if let Some(link) = self.server.as_mut().and_then(|server| server.own_link().ok()) {
             // Only evidence of a loss prevents a promotion.
-            let _ = relations::verify(&self.site, &mut link).await;
+            let _ = relations::verify(&self.site, link).await;
         }
         if let Some(defect) = find_defect(&self.site).await? {
             bail!("the copy cannot be promoted: {defect}");

@@ -183,16 +183,18 @@ async fn needed_files(
     let has_version = data.join(path).join("PG_VERSION").exists();
     // `DROP DATABASE` sets the limit to -2 before it removes the files.
     let describe = format!(
-        "SELECT concat_ws(' ', encode(namesend(datname), 'hex'), dattablespace = {tablespace}, datallowconn)
+        "SELECT concat_ws(' ', encode(namesend(datname), 'hex'), dattablespace = {tablespace}, datallowconn,
+            datname = current_database())
         FROM pg_database WHERE (oid = {database} OR {database} = 0 AND datname = current_database()) AND datconnlimit <> -2"
     );
     let row = link.execute(&describe, QUICK).await?;
-    let name = match row.split(' ').collect::<Vec<_>>()[..] {
-        [_, "t", _] if !has_version => return Ok(vanished.clone()),
-        [name, _, "t"] => String::from_utf8(hex::decode(name)?)?,
+    let mut other = match row.split(' ').collect::<Vec<_>>()[..] {
+        [_, "t", _, _] if !has_version => return Ok(vanished.clone()),
+        [_, _, _, "t"] => None,
+        [name, _, "t", _] => Some(link.to_database(&String::from_utf8(hex::decode(name)?)?)),
         _ => return Ok(BTreeSet::new()),
     };
-    let mut link = link.to_database(&name);
+    let link = other.as_mut().unwrap_or(link);
     let mut suspects = vanished.clone();
     if let Some(Checked { oldest_running_xid, highest_file, .. }) = since {
         let select = format!(
