@@ -84,6 +84,10 @@ impl Failed {
         Self::new(6, message)
     }
 
+    pub(super) fn is_unknown(&self) -> bool {
+        self.code == 6
+    }
+
     /// The manual step in the message is required first.
     pub fn by_hand(message: String) -> Self {
         Self::new(7, message)

@@ -63,6 +63,7 @@ mod switch;
 mod top;
 mod tune;
 mod two_node;
+mod unit_jobs;
 mod ui;
 mod virtual_machine;
 pub mod witness;

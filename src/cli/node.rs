@@ -17,14 +17,13 @@ use super::follow::GoalStatus;
 use super::forced::ForcedStops;
 use super::print::Out;
 use super::two_node::give_up_vote;
+use super::unit_jobs::is_node_stopping;
 use crate::api::routes::{Leaving, TermRequest, WithEffects};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
 
-/// The output of `systemctl is-system-running` during shutdown.
-const STOPPING: &str = "stopping";
 /// How long a node waits for others that are also shutting down, in addition to their packages' stop timeouts.
 const PEER_SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
 /// How often a waiting node repeats its leave request. Otherwise the request would expire, and the node would receive
@@ -101,7 +100,7 @@ fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
 /// `pkgctl node leave`.
 #[derive(Debug, Parser)]
 pub struct Leave {
-    /// Act only if the system is shutting down (used by pkgctl's systemd units)
+    /// Act only if the system is shutting down or the keeper is being stopped (used by pkgctl's systemd units)
     #[arg(long)]
     pub when_stopping: bool,
     /// Whether its agent and keeper end right after it.
@@ -160,8 +159,8 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
     if leave.when_stopping {
         client.on_this_node("node leave --when-stopping")?;
     }
-    if leave.when_stopping && !system_is_stopping() {
-        out.say("the system is not shutting down; no packages were moved");
+    if leave.when_stopping && !is_node_stopping().await {
+        out.say("the system is not shutting down, and the keeper keeps running; no packages were moved");
         return Ok(());
     }
     client.named_one("node leave")?;
@@ -171,7 +170,12 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
 /// Moves what can be moved before a shutdown. The remaining packages stop gracefully, which is no failure.
 async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
     let path = "/v1/node/leave?ends=true";
-    let leaving: Leaving = client.call("POST", path, &serde_json::json!({})).await?;
+    let leave = async || client.call::<_, Leaving>("POST", path, &serde_json::json!({})).await;
+    let leaving = match leave().await {
+        // A keeper that is already stopping makes this node hand over the leadership, which interrupts the request.
+        Err(failed) if failed.is_unknown() => leave().await?,
+        outcome => outcome?,
+    };
     for (package, why) in &leaving.staying {
         out.warn(&format!("{package} will stop with this node: {why}"));
     }
@@ -358,9 +362,4 @@ fn moved_away(view: &PackageView, from: &NodeName) -> GoalStatus {
             GoalStatus::Wait
         }
     }
-}
-
-fn system_is_stopping() -> bool {
-    let asked = std::process::Command::new("systemctl").arg("is-system-running").output();
-    asked.is_ok_and(|answer| String::from_utf8_lossy(&answer.stdout).trim() == STOPPING)
 }

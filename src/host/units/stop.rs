@@ -62,8 +62,8 @@ impl Services {
 /// The outer error means that D-Bus failed.
 async fn stop_by_bus(bus: &Bus, unit: &str) -> UnitResult<Result<(), String>> {
     let loaded = bus.peek(unit).await?;
-    let (was_active, system) = futures::join!(loaded.is_active(), bus.manager.system_state());
-    let wanted = if system.map_err(systemd_error)? == "stopping" { JobKind::DownUnordered } else { JobKind::Down };
+    let (was_active, is_stopping) = futures::join!(loaded.is_active(), is_node_stopping(bus));
+    let wanted = if is_stopping? { JobKind::DownUnordered } else { JobKind::Down };
     let result = bus.job(unit, wanted).await?;
     if result != "done" && loaded.is_active().await? {
         return Ok(Err(format!("{unit} is {}", loaded.unit.active_state().await.map_err(systemd_error)?)));
@@ -72,6 +72,13 @@ async fn stop_by_bus(bus: &Bus, unit: &str) -> UnitResult<Result<(), String>> {
         return Ok(Err(format!("{unit} exceeded its TimeoutStopSec, and systemd killed it")));
     }
     Ok(Ok(()))
+}
+
+/// Whether pkgctl-shutdown.service may be waiting for packages to move. `systemctl restart 'pkgctl-*'` also stops that unit.
+async fn is_node_stopping(bus: &Bus) -> UnitResult<bool> {
+    let unit = async { bus.peek("pkgctl-shutdown.service").await?.unit.active_state().await.map_err(systemd_error) };
+    let (system, unit) = futures::join!(bus.manager.system_state(), unit);
+    Ok(system.map_err(systemd_error)? == "stopping" || unit? == "deactivating")
 }
 
 /// `systemctl` reaches systemd without D-Bus, so an outage of the bus is no reason to kill the service.
