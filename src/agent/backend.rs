@@ -9,7 +9,7 @@ use super::ask::{AgentRequest, AgentResponse};
 use super::platform::Platform;
 use crate::api::backend::{Backend, BackendError, TokenOffer};
 use crate::api::figures::Figures;
-use crate::api::local::Local;
+use crate::api::local::{Local, LocalFacts};
 use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::api::types::operations::Namespace;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
@@ -114,6 +114,11 @@ impl<P: Platform> Backend for Agent<P> {
         self.platform.node_warnings().into_iter().chain(self.view.get().peer_warning).collect()
     }
 
+    fn local_facts(&self) -> LocalFacts {
+        let view = self.view.get();
+        LocalFacts { warnings: self.node_warnings(), registered: view.registered, live: view.live }
+    }
+
     fn figures(&self) -> Figures {
         self.platform.figures()
     }
@@ -153,6 +158,10 @@ impl<P: Platform> Backend for Agent<P> {
 
     async fn leaders_raft(&self) -> Option<RaftStatus> {
         self.raft_of_the_leader().await
+    }
+
+    async fn peer_also_runs_alone(&self) -> bool {
+        self.confirms_split().await
     }
 
     async fn step_down(&self, to: Option<NodeId>) -> Result<(), BackendError> {

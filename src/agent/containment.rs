@@ -160,7 +160,7 @@ impl<P: Platform> EventLoop<P> {
         let keeper = self.keeper.as_ref();
         let has_lease =
             keeper.is_none_or(|keeper| keeper.lease.session == Some(instance.place.session) && !keeper.lease.over);
-        has_lease && (keeper.is_none() || !self.current || self.runners.contains_key(&Part::of(&instance.place)))
+        has_lease && (keeper.is_none() || !self.is_supervising || self.runners.contains_key(&Part::of(&instance.place)))
     }
 
     /// Fails the start of an instance that has escaped. Returns false if the instance keeps running.

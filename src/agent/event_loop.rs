@@ -2,13 +2,15 @@
 //! such as a keeper operation, a proposal or a request to another node. Each result returns as an event.
 //!
 //! An agent acts only after catching up with a leader's commit index, because stale state could interrupt a healthy
-//! package.
+//! package. The exception is a node of a pair that has lost its peer (`alone`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
+use super::alone::Solitude;
+use super::auto_fence::Outcome;
 use super::containment::Schedule;
 use super::fencing::Fencer;
 use super::handovers::Handovers;
@@ -19,10 +21,11 @@ use super::keep_running::Relay;
 use super::leading::Leading;
 use super::ops::KeeperHost;
 use super::parts::Part;
+use super::peer_report::ListenWatch;
 use super::platform::Platform;
 use super::runner::{Runner, START_SLOT_TIMEOUT, STARTS_MAX};
 use super::session_tracker::SessionTracker;
-use super::sole_voter::AbsentPeer;
+use super::sole_voter::{AbsentPeer, Found};
 use super::spawn;
 use super::stalled_change::StalledChange;
 use super::takeover::Takeover;
@@ -36,11 +39,12 @@ use crate::engine::lease::{Knowledge, Learn, Rules};
 use crate::engine::level::ProgramVersion;
 use crate::engine::planner::Note;
 use crate::engine::supervisor::{Finding, Settled};
-use crate::engine::{Command, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, Token, VoterTime};
+use crate::engine::{Command, Level, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, Token, VoterTime};
 use crate::keeper_protocol::link::KeeperEvent;
 use crate::keeper_protocol::{Configuration, FromKeeper, LeaseView, OperationOutcome, ToKeeper, UPGRADES, Welcome};
 use crate::keeper_protocol::{Hosts, STEERS};
 use crate::package::{Millis, On, PackageName, ResourceName};
+use crate::raft::peers::Peers;
 use crate::raft::{Committed, Consensus, ProposeError, RaftStatus};
 use crate::resource::inspector::Inspection;
 
@@ -138,12 +142,14 @@ pub(super) enum AgentEvent {
     PeerProbed {
         answered: bool,
     },
-    /// The only voter of a pair has probed its peer's cluster port.
-    AbsentPeerProbed {
-        is_standalone: bool,
+    /// A node of a pair has probed the cluster port of its absent peer.
+    AbsentPeerProbed(Found),
+    /// An automatic takeover has ended.
+    TakeoverEnded(Outcome),
+    /// A round of pings on the `listen` network has ended.
+    NeighboursPinged {
+        has_neighbour: bool,
     },
-    /// An automatic takeover has ended, with its error if it failed.
-    TakeoverEnded(Option<String>),
 }
 
 /// The state of the agent's event loop.
@@ -176,12 +182,18 @@ pub(super) struct EventLoop<P: Platform> {
     /// Why the keeper does not accept connections yet.
     keeper_waits: Option<String>,
     pub(super) configured: Option<Configuration>,
+    /// The transport has the addresses in `configured`.
+    dials_links: bool,
     pub(super) infrastructure: Infrastructure,
     pub(super) wants_voter_up: bool,
     pub(super) keep_running: Relay,
     /// Whether this agent has caught up with a leader's commit index at least once. Until then it leaves packages
     /// alone, because stale state can contradict the current state (I5).
     pub(super) current: bool,
+    /// Whether this agent has adopted the running resources: it is current, or was alone.
+    pub(super) is_supervising: bool,
+    pub(super) solitude: Solitude,
+    pub(super) listen_watch: ListenWatch,
     pub(super) runners: BTreeMap<Part, Runner>,
     pub(super) handovers: Handovers,
     pub(super) inspections: Schedule,
@@ -239,6 +251,8 @@ impl<P: Platform> EventLoop<P> {
     ) -> Self {
         let (to_self, events) = async_channel::unbounded();
         let last_keeper_message = parts.platform.now();
+        let own = (parts.consensus.identity().cluster, parts.me);
+        let recorded = parts.platform.recorded_session().filter(|(cluster, node, _)| (*cluster, *node) == own);
         Self {
             last_keeper_message,
             me: parts.me,
@@ -259,10 +273,14 @@ impl<P: Platform> EventLoop<P> {
             duties_computed_for: None,
             keeper_waits: None,
             configured: None,
+            dials_links: false,
             infrastructure: Infrastructure::default(),
             wants_voter_up: false,
             keep_running: Relay::default(),
             current: false,
+            is_supervising: false,
+            solitude: Solitude::new(recorded.map(|(_, _, session)| session)),
+            listen_watch: ListenWatch::default(),
             runners: BTreeMap::new(),
             handovers: Handovers::default(),
             inspections: Schedule::default(),
@@ -319,6 +337,7 @@ impl<P: Platform> EventLoop<P> {
             self.runners.values().filter_map(Runner::wake).chain(self.in_flight.wake(now)).chain(self.starts.wake());
         let links = self.leading.as_ref().and_then(|leading| leading.links.wake()).filter(|at| *at > now);
         let wakes = wakes.chain(self.session_tracker.wake(now)).chain(links).chain(self.inspections.wake());
+        let wakes = wakes.chain(self.listen_watch.wake(now));
         let next = wakes.map(|at| at.since(now)).min().unwrap_or(HEARTBEAT_INTERVAL);
         next.clamp(Duration::from_millis(1), HEARTBEAT_INTERVAL)
     }
@@ -362,15 +381,18 @@ impl<P: Platform> EventLoop<P> {
             }
             AgentEvent::FenceEnded(node) => drop(self.fencing.remove(&node)),
             AgentEvent::PeerProbed { answered } => self.peer_watch.ignores_probes = !answered,
-            AgentEvent::AbsentPeerProbed { is_standalone } => self.absent_peer_probed(is_standalone),
-            AgentEvent::TakeoverEnded(failure) => self.peer_watch.attempt_ended(failure, self.platform.now()),
+            AgentEvent::AbsentPeerProbed(found) => self.absent_peer_probed(found),
+            AgentEvent::NeighboursPinged { has_neighbour } => self.listen_watch.pinged(has_neighbour),
+            AgentEvent::TakeoverEnded(outcome) => self.peer_watch.attempt_ended(outcome, self.platform.now()),
         }
     }
 
     fn advance(&mut self) {
         let now = self.platform.now();
-        if !self.current && caught_up(&self.consensus.status()) {
-            self.current = true;
+        self.current = self.current || caught_up(&self.consensus.status());
+        self.watch_solitude(now);
+        if !self.is_supervising && (self.current || self.may_supervise_alone()) {
+            self.is_supervising = true;
             self.adopt_running();
         }
         self.send_heartbeats(now);
@@ -380,6 +402,7 @@ impl<P: Platform> EventLoop<P> {
         self.ping();
         self.watch_absent_peer(now);
         self.report_node_state();
+        self.report_peers(now);
         self.relay_keep_running();
         self.relay_two_node();
         self.sync_pair_state(now);
@@ -390,6 +413,9 @@ impl<P: Platform> EventLoop<P> {
             self.run_packages(now);
             self.monitor_replicas();
             self.check_readiness(now);
+        } else if self.is_supervising {
+            self.bind_units();
+            self.run_packages(now);
         }
         self.inspect(now);
         self.lead(now);
@@ -413,11 +439,14 @@ impl<P: Platform> EventLoop<P> {
         if due {
             self.notify_systemd();
         }
-        if due && self.consensus.fit().is_ok() {
+        // The peer cannot take over from a node that runs, so giving up would only cause an outage.
+        let outlasts_disk = || self.consensus.is_disk_full() && self.votes_in_pair();
+        let fatal = self.consensus.status().fatal.filter(|_| !self.retired && !outlasts_disk());
+        if due && (self.consensus.fit().is_ok() || outlasts_disk()) {
             self.last_heartbeat = Some(now);
             self.send_to_keeper(ToKeeper::Alive);
         }
-        if let Some(why) = self.consensus.status().fatal.filter(|_| !self.retired) {
+        if let Some(why) = fatal {
             self.retired = true;
             self.send_to_keeper(ToKeeper::Retire { why });
         }
@@ -503,7 +532,7 @@ impl<P: Platform> EventLoop<P> {
         self.retired = false;
         self.set_leaving(false);
         self.left = false;
-        if first && self.current {
+        if first && self.is_supervising {
             self.adopt_running();
         } else if !keeper_restarted {
             self.report_missed_exits();
@@ -579,7 +608,13 @@ impl<P: Platform> EventLoop<P> {
         if wanted.profile == Profile::Fastest && keeper.version < STEERS {
             wanted.profile = Profile::Fast;
         }
+        // Below level 5, a node that has lost its `listen` network must also lose Raft, or it would keep its packages.
+        if !self.dials_links && self.consensus.read(|state| state.level >= Level::FIFTH) {
+            self.dials_links = true;
+            self.peers.set_addresses(wanted.peers.clone());
+        }
         if self.configured.as_ref() != Some(&wanted) {
+            self.dials_links = false;
             self.configured = Some(wanted.clone());
             self.send_to_keeper(ToKeeper::Configure(wanted));
         }
@@ -657,6 +692,9 @@ impl<P: Platform> EventLoop<P> {
             waits: self.stalled_change.shown(),
             peer_overdue: self.peer_watch.overdue,
             peer_warning: self.absent_peer.warning().or_else(|| self.peer_watch.warning()),
+            is_split: matches!(self.absent_peer, AbsentPeer::Split { .. }),
+            registered: self.solitude.registered,
+            live: self.live_packages(),
         });
     }
 
@@ -704,7 +742,7 @@ fn is_routine(event: &AgentEvent) -> bool {
         AgentEvent::Keeper(KeeperEvent::Said(frame)) => {
             matches!(**frame, FromKeeper::Lease(_) | FromKeeper::Done { outcome: OperationOutcome::Reached(_), .. })
         }
-        AgentEvent::PeerProbed { .. } | AgentEvent::AbsentPeerProbed { .. } => true,
+        AgentEvent::PeerProbed { .. } | AgentEvent::AbsentPeerProbed(_) => true,
         _ => false,
     }
 }

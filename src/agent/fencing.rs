@@ -339,7 +339,7 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// None if the node has no device.
-    fn devices(&self, node: NodeId) -> Option<(NodeName, Vec<LeveledDevice>)> {
+    pub(super) fn devices(&self, node: NodeId) -> Option<(NodeName, Vec<LeveledDevice>)> {
         let found = self.consensus.read(|s| Some((s.member_or_former(node)?.clone(), s.fence_topology(node))));
         found.filter(|(_, devices)| !devices.is_empty())
     }

@@ -5,7 +5,7 @@
 //! shows that other nodes can take them over.
 //!
 //! If the keepers reach each other only over `links`, there is no need to wait: the `listen` network is down, and most
-//! clients are cut off too.
+//! clients are cut off too. `peer_report` handles that case if Raft works over `links`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +25,11 @@ pub(super) struct StalledFollowers {
 }
 
 impl StalledFollowers {
+    /// Restarts the timeout of each follower that does not renew its lease. It is down, and needs time to catch up when it returns.
+    pub(super) fn retain(&mut self, renews: impl Fn(NodeId) -> bool) {
+        self.since.retain(|node, _| renews(*node));
+    }
+
     /// Returns the followers that are cut off, unless they are at least half of the voters.
     pub(super) fn update(&mut self, status: &RaftStatus, now: VoterTime) -> BTreeSet<NodeId> {
         let last = status.last_log.unwrap_or_default();
@@ -50,6 +55,10 @@ impl LinkOnlyPeers {
     /// Converts the ages that the keeper reports into points in time.
     pub(super) fn new(ages: &BTreeMap<NodeId, Millis>, now: VoterTime) -> Self {
         Self(ages.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect())
+    }
+
+    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
+        self.0.keys().copied().collect()
     }
 
     pub(super) fn since(&self, node: NodeId) -> Option<VoterTime> {

@@ -150,6 +150,9 @@ impl<P: Platform> EventLoop<P> {
     fn probe_isolated_members(&mut self, status: &RaftStatus, now: VoterTime) {
         let (apart, is_followed) = (self.apart.unanswered(status, self.ttl()), self.is_followed(status));
         let Some(leading) = self.leading.as_mut() else { return };
+        let renews =
+            |state: &State, node| state.session_of(node).is_some_and(|session| !self.silent.contains_key(&session));
+        self.consensus.read(|state| leading.stalled_followers.retain(|node| renews(state, node)));
         let cut_off = leading.stalled_followers.update(status, now);
         // An isolated leader loses its followers one at a time, so they can briefly look like a cut-off minority.
         if !is_followed {

@@ -23,13 +23,17 @@
 //! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
 //! - `diagnostics`: each node's report for `pkgctl doctor`.
 //! - `fencing`: runs fence agents on this node or on other members. `power_status`: tests their answers.
-//! - `two_node`: watches the peer in two-node mode. `takeover`: continues without it.
+//! - `two_node`: watches the peer in two-node mode. `auto_fence`: fences it. `takeover`: continues without it. `alone`: supervises
+//!   packages until then.
+//! - `peer_report`: decides which node has lost the `listen` network.
 //! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
 
 pub mod ask;
 mod compat;
 pub mod platform;
 
+mod alone;
+mod auto_fence;
 mod backend;
 mod check;
 mod containment;
@@ -57,6 +61,7 @@ mod log;
 mod ops;
 mod owed_stops;
 mod parts;
+mod peer_report;
 mod ping;
 mod power_status;
 mod probes;
@@ -263,6 +268,7 @@ impl<P: Platform> Agent<P> {
     /// lease.
     pub async fn retired(&self) -> Failure {
         let failure = self.consensus.failed().await;
+        self.outlast_full_disk().await;
         let _ = self.keeper_host.keeper.send(ToKeeper::Retire { why: failure.why.clone() }).await;
         let deadline = <P::Rt as AsyncRuntime>::Instant::now() + RETIRED_WITHIN;
         while self.has_lease() && <P::Rt as AsyncRuntime>::Instant::now() < deadline {

@@ -13,7 +13,7 @@ use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
-use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
+use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
 use crate::package::ResourceName;
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
@@ -22,6 +22,10 @@ use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
+
+/// A node and its session.
+#[doc(hidden)]
+pub type SessionRecord = (ClusterId, NodeId, SessionId);
 
 /// The host services that an agent uses. The default methods are stubs for platforms without real disks or processes.
 pub trait Platform: Clone + Send + Sync + 'static {
@@ -283,6 +287,28 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// Whether anything accepts connections at the address, other than a node that is waiting to join a cluster.
     fn answers(&self, _address: SocketAddr) -> impl Future<Output = bool> + Send {
         async { false }
+    }
+
+    /// Other machines whose replies show that the network of this node's address `own` works.
+    #[doc(hidden)]
+    fn neighbours(&self, _own: IpAddr) -> impl Future<Output = Vec<IpAddr>> + Send {
+        async { Vec::new() }
+    }
+
+    /// Records that a keeper of a pair has held a session, or removes the record. It must not outlast this boot of the node.
+    #[doc(hidden)]
+    fn record_session(&self, _record: Option<SessionRecord>) {}
+
+    /// The last record of [`Self::record_session`] in this boot.
+    #[doc(hidden)]
+    fn recorded_session(&self) -> Option<SessionRecord> {
+        None
+    }
+
+    /// Whether the store's disk, which was full, accepts writes again.
+    #[doc(hidden)]
+    fn has_room(&self) -> impl Future<Output = bool> + Send {
+        async { true }
     }
 
     /// Whether a machine responds within a second, to a ping or on this port.

@@ -65,6 +65,8 @@ pub(super) struct Runner {
     deferred_release: Option<(u64, Action)>,
     /// The last failure logged under the current ownership.
     trouble: Option<String>,
+    /// The note of the latest report, which may not have been delivered.
+    pub(super) last_note: String,
 }
 
 struct PendingReport {
@@ -131,6 +133,7 @@ impl Runner {
         for report in self.supervisor.reports() {
             let since = self.learned.filter(|(token, _)| *token == report.token).map(|(_, at)| now.since(at));
             let after = Millis::from(since.unwrap_or_default());
+            self.last_note.clone_from(&report.note);
             self.reports_force |= forced_stop(&report.note).is_some();
             self.reports.push_back(PendingReport { report, after, turns: self.course.take() });
             if self.reports.len() > REPORTS_MAX {
@@ -176,7 +179,11 @@ impl<P: Platform> EventLoop<P> {
         }
         self.report_conditions();
         self.advance_rollouts();
-        if self.leaving && !self.left && self.runners.is_empty() && !self.awaits_demotion(now) {
+        if self.leaving
+            && !self.left
+            && (self.runners.is_empty() || self.has_stopped_alone())
+            && !self.awaits_demotion(now)
+        {
             self.left = true;
             self.send_to_keeper(ToKeeper::Retire {
                 why: "all packages on this node are stopped and released".to_owned(),
@@ -200,6 +207,7 @@ impl<P: Platform> EventLoop<P> {
     fn step(&mut self, part: &Part, now: VoterTime) {
         let Some(runner) = self.runners.get_mut(part) else { return };
         runner.needs_poll = false;
+        runner.supervisor.set_alone(self.solitude.is_alone);
         let vacated = runner.is_vacated(now);
         let mut due = Vec::new();
         while let Some(action) = runner.supervisor.next_within(now, self.starts.has_room(now)) {

@@ -1,20 +1,33 @@
-//! Keeps the only voter of a pair from running packages once its peer was forced standalone. That voter has quorum on its
-//! own, so both clusters would otherwise run every package (docs/guides/standalone.md).
+//! Probes the absent peer of a pair, which may have quorum on its own too. If it was forced standalone, this node stops its
+//! packages (docs/guides/standalone.md). If both nodes have taken over, neither has the better claim, and both report it.
 
 use std::time::Duration;
 
+use futures::future::join;
+
+use super::ask::{AgentRequest, AgentResponse};
 use super::event_loop::{AgentEvent, EventLoop};
+use super::fencing::Fencer;
 use super::platform::Platform;
-use super::spawn;
-use crate::engine::{SessionId, VoterTime};
+use super::{Agent, spawn};
+use crate::api::types::warning::WarningKind::SplitBrain;
+use crate::engine::{NodeId, SessionId, VoterTime};
 use crate::keeper_protocol::ToKeeper;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What a probe has found at the peer's address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Found {
+    Nothing,
+    Standalone,
+    OnlyVoter,
+}
+
 /// The result of probing the peer.
 #[derive(Clone, Debug, Default)]
 pub(super) enum AbsentPeer {
-    /// This node is not the only voter of a pair, or the peer is in contact.
+    /// This node does not belong to a pair, or the peer is in contact.
     #[default]
     None,
     /// The first probe has not ended.
@@ -28,12 +41,16 @@ pub(super) enum AbsentPeer {
         /// The last session that the keeper was told to give up.
         retired: Option<SessionId>,
     },
+    /// Both nodes are the only voter. This lasts until the peer is removed.
+    Split {
+        warning: String,
+    },
 }
 
 impl AbsentPeer {
     pub(super) fn warning(&self) -> Option<String> {
         match self {
-            Self::Standalone { warning, .. } => Some(warning.clone()),
+            Self::Standalone { warning, .. } | Self::Split { warning } => Some(warning.clone()),
             Self::None | Self::Unknown | Self::Probing | Self::NotFound(_) => None,
         }
     }
@@ -43,7 +60,8 @@ impl<P: Platform> EventLoop<P> {
     /// Probes the absent peer, and gives up the lease if it is standalone.
     pub(super) fn watch_absent_peer(&mut self, now: VoterTime) {
         let peer = self.consensus.read(|state| {
-            let peer = state.peer_of(self.me).filter(|peer| !state.raft_voters.contains(peer))?;
+            let peer =
+                state.peer_of(self.me).filter(|peer| self.solitude.is_alone || !state.raft_voters.contains(peer))?;
             Some((peer, state.nodes.get(&peer)?.address))
         });
         let absent = peer.filter(|(peer, _)| !self.consensus.status().has_heard(*peer, self.ttl()));
@@ -60,35 +78,57 @@ impl<P: Platform> EventLoop<P> {
                 let why = warning.clone();
                 return self.send_to_keeper(ToKeeper::Retire { why });
             }
-            AbsentPeer::Unknown | AbsentPeer::Probing | AbsentPeer::NotFound(_) | AbsentPeer::Standalone { .. } => {
+            AbsentPeer::Unknown
+            | AbsentPeer::Probing
+            | AbsentPeer::NotFound(_)
+            | AbsentPeer::Standalone { .. }
+            | AbsentPeer::Split { .. } => {
                 return;
             }
         };
-        let (platform, back, own) = (self.platform.clone(), self.to_self.clone(), self.consensus.identity().cluster);
+        let fencer = self.fencer.clone();
+        let back = self.to_self.clone();
         spawn::<P>(async move {
-            let member = platform.member_at(address).await;
-            let is_standalone = member.is_some_and(|(cluster, node)| node == peer && cluster.is_split_from(own));
-            let _ = back.send(AgentEvent::AbsentPeerProbed { is_standalone }).await;
+            let (member, is_alone) = join(fencer.platform.member_at(address), is_only_voter(&fencer, peer)).await;
+            let own = fencer.consensus.identity().cluster;
+            let found = if member.is_some_and(|(cluster, node)| node == peer && cluster.is_split_from(own)) {
+                Found::Standalone
+            } else if is_alone {
+                Found::OnlyVoter
+            } else {
+                Found::Nothing
+            };
+            let _ = back.send(AgentEvent::AbsentPeerProbed(found)).await;
         });
     }
 
-    pub(super) fn absent_peer_probed(&mut self, is_standalone: bool) {
+    pub(super) fn absent_peer_probed(&mut self, found: Found) {
         if !matches!(self.absent_peer, AbsentPeer::Unknown | AbsentPeer::Probing) {
             return;
         }
         let peer = self.consensus.read(|state| state.peer_of(self.me).map(|peer| state.name_of(peer)));
-        self.absent_peer = match peer.filter(|_| is_standalone) {
-            None => AbsentPeer::NotFound(self.platform.now()),
-            Some(peer) => {
+        self.absent_peer = match (peer, found) {
+            (Some(peer), Found::Standalone) => {
                 let warning = format!(
                     "{peer} was forced standalone, so this node runs no packages. Run `pkgctl cluster leave` here and \
                      join {peer}; to keep this cluster instead, run `pkgctl cluster leave` on {peer} and then `pkgctl \
                      cluster remove {peer}` here"
                 );
-                tracing::error!("{warning}");
                 AbsentPeer::Standalone { warning, retired: None }
             }
+            (Some(peer), Found::OnlyVoter) if self.consensus.status().voters.iter().eq([&self.me]) => {
+                let warning = format!(
+                    "{SplitBrain} {peer} has taken over too, so both nodes run the packages and accept changes. Neither \
+                     overwrites the other's data. Choose the node to keep, run `pkgctl cluster leave --export DIR` on the \
+                     other, and then remove that node and join it again (docs/guides/two-nodes.md)"
+                );
+                AbsentPeer::Split { warning }
+            }
+            (Some(_), Found::OnlyVoter | Found::Nothing) | (None, _) => AbsentPeer::NotFound(self.platform.now()),
         };
+        if let Some(warning) = self.absent_peer.warning() {
+            tracing::error!("{warning}");
+        }
     }
 
     /// Whether this node must not register a session.
@@ -100,4 +140,25 @@ impl<P: Platform> EventLoop<P> {
         };
         is_undecided || matches!(self.absent_peer, AbsentPeer::Unknown | AbsentPeer::Standalone { .. })
     }
+}
+
+impl<P: Platform> Agent<P> {
+    /// The warning about this node's peer, and whether it reports a split-brain.
+    pub(crate) fn peer_warning(&self) -> (Option<String>, bool) {
+        let view = self.view.get();
+        (view.peer_warning, view.is_split)
+    }
+
+    /// Whether the peer of a reported split-brain still runs alone.
+    pub(super) async fn confirms_split(&self) -> bool {
+        match self.consensus.read(|state| state.peer_of(self.me)) {
+            Some(peer) if self.view.get().is_split => is_only_voter(&self.fencer, peer).await,
+            Some(_) | None => false,
+        }
+    }
+}
+
+async fn is_only_voter<P: Platform>(fencer: &Fencer<P>, peer: NodeId) -> bool {
+    let answer = fencer.ask(peer, &AgentRequest::Raft, PROBE_INTERVAL).await;
+    matches!(answer, Ok(AgentResponse::Raft(raft)) if raft.voters.iter().eq([&peer]))
 }

@@ -1,9 +1,12 @@
 //! Takes over from the peer in two-node mode, without quorum (docs/internals/two-nodes.md, P4 to P7).
 
-use std::sync::Arc;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{Either, join, join_all, select};
+use openraft::AsyncRuntime;
 
 use super::fencing::Fencer;
 use super::platform::Platform;
@@ -12,13 +15,16 @@ use super::{Agent, spawn};
 use crate::api::backend::BackendError;
 use crate::engine::apply::{PeerOff, take_over};
 use crate::engine::fence::FenceAction;
+use crate::engine::fence::call::FenceSaid;
+use crate::engine::fence::levels::attempt_limit;
 use crate::engine::two_node::Registration;
-use crate::engine::{LogIndex, NodeId, State};
+use crate::engine::{LogIndex, NodeId, SessionId, State, VoterTime};
 use crate::package::{IpResource, Resource};
 use crate::raft::applied::AppliedState;
 
 /// One lease covers all of a node's addresses, so a sample shows whether it is serving.
 const ADDRESSES_PROBED_MAX: usize = 16;
+const CANCEL_WITHIN: Duration = Duration::from_millis(50);
 
 /// Runs takeovers. Several attempts can overlap, so that a hung fence device does not block the operator.
 #[derive(Clone)]
@@ -26,12 +32,14 @@ pub(super) struct Takeover<P: Platform> {
     pub(super) fencer: Fencer<P>,
     pub(super) view: LocalView,
     has_stopped_raft: Arc<AtomicBool>,
+    /// The node for which a power-off was last sent, and until when its device may execute that.
+    power_off: Arc<Mutex<Option<(NodeId, VoterTime)>>>,
     /// Closed when the agent must restart. The `Arc` keeps [`Agent`] `Unpin`, which a receiver is not.
     restart: Arc<(async_channel::Sender<()>, async_channel::Receiver<()>)>,
 }
 
 impl<P: Platform> Agent<P> {
-    /// Returns once a takeover has stopped Raft. The caller must shut this agent down and start another.
+    /// Returns once a takeover has stopped Raft, or a pair's full disk has room again. The caller must shut this agent down and start another.
     #[doc(hidden)]
     pub async fn restart_required(&self) {
         let _ = self.takeover.restart.1.recv().await;
@@ -40,11 +48,61 @@ impl<P: Platform> Agent<P> {
 
 impl<P: Platform> Takeover<P> {
     pub(super) fn new(fencer: Fencer<P>, view: LocalView) -> Self {
-        Self { fencer, view, has_stopped_raft: Arc::default(), restart: Arc::new(async_channel::bounded(1)) }
+        Self {
+            fencer,
+            view,
+            has_stopped_raft: Arc::default(),
+            power_off: Arc::default(),
+            restart: Arc::new(async_channel::bounded(1)),
+        }
     }
 
     pub(super) fn has_stopped_raft(&self) -> bool {
         self.has_stopped_raft.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn request_restart(&self) {
+        self.restart.0.close();
+    }
+
+    /// The node that an earlier command may still power off. `reported` is the log's record, which a previous agent may have left.
+    pub(super) fn pending_power_off(&self, reported: Option<NodeId>, now: VoterTime) -> Option<NodeId> {
+        let mut sent = self.power_off();
+        if let (None, Some(node)) = (*sent, reported) {
+            *sent = Some((node, now + self.device_timeout(node)));
+        }
+        sent.filter(|(_, until)| now < *until).map(|(node, _)| node)
+    }
+
+    fn power_off(&self) -> MutexGuard<'_, Option<(NodeId, VoterTime)>> {
+        self.power_off.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn device_timeout(&self, node: NodeId) -> Duration {
+        let devices = self.fencer.consensus.read(|state| state.fence_topology(node));
+        devices.iter().map(|one| one.device.timeout.duration()).max().unwrap_or_default()
+    }
+
+    /// Powers the peer off. The fence agent is killed as soon as `is_wanted` no longer holds.
+    async fn cut_power(&self, peer: NodeId, is_wanted: impl Fn() -> bool, is_current: impl Fn() -> bool) -> FenceSaid {
+        let Fencer { platform, consensus, .. } = &self.fencer;
+        let limit = consensus.read(|state| attempt_limit(&state.fence_topology(peer)));
+        *self.power_off() = Some((peer, platform.now() + limit.duration()));
+        let cancelled = async {
+            while is_wanted() {
+                P::Rt::sleep(CANCEL_WITHIN).await;
+            }
+        };
+        let command = self.fencer.cut_power(peer, FenceAction::Off, || is_wanted() && is_current());
+        let result = match select(pin!(command), pin!(cancelled)).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => {
+                tracing::warn!("cancelled the fencing attempt, because the other node responds again");
+                FenceSaid::Failed { why: "the attempt was cancelled".to_owned() }
+            }
+        };
+        *self.power_off() = Some((peer, platform.now() + self.device_timeout(peer)));
+        result
     }
 
     /// Runs an operator's attempt in a task, so that a client that disconnects cannot leave Raft stopped.
@@ -56,8 +114,8 @@ impl<P: Platform> Takeover<P> {
         outcome.recv().await.map_err(|_| BackendError::Unknown("the agent is stopping".to_owned()))?
     }
 
-    /// Takes over after powering the peer off or, without an `action`, on the operator's word. `is_wanted` is checked
-    /// before each fence level. Returns the index of the takeover.
+    /// Takes over after powering the peer off or, without an `action`, on the operator's word. Fencing is cancelled
+    /// once `is_wanted` no longer holds. Returns the index of the takeover.
     pub(super) async fn attempt(
         &self,
         action: Option<FenceAction>,
@@ -71,7 +129,7 @@ impl<P: Platform> Takeover<P> {
         let recheck = || self.recheck(&consensus.apply_whole_log().map_err(|e| store_failed(&e))?, registration);
         if action.is_some() {
             tracing::warn!("fencing node {name}, to continue alone");
-            let result = self.fencer.cut_power(peer, FenceAction::Off, || is_wanted() && recheck().is_ok()).await;
+            let result = self.cut_power(peer, is_wanted, || recheck().is_ok()).await;
             let result = result.expect(FenceAction::Off.word(), 0);
             result.map_err(|why| BackendError::Unknown(format!("cannot fence {name}: {why}")))?;
         }
@@ -96,7 +154,7 @@ impl<P: Platform> Takeover<P> {
             Ok(_) => tracing::warn!("{name} is off: restarting the agent as the only voter"),
             Err(why) => tracing::warn!("the takeover was abandoned: {why}; restarting the agent"),
         }
-        self.restart.0.close();
+        self.request_restart();
         result
     }
 
@@ -114,7 +172,7 @@ impl<P: Platform> Takeover<P> {
     /// P4. Returns the peer.
     fn check_current(&self, whole: &AppliedState) -> Result<NodeId, BackendError> {
         // A store that was restored under a running keeper can lack that keeper's session.
-        let registered = self.view.get().local.lease.session.filter(|session| session.0 <= whole.state.applied.0);
+        let registered = self.view.get().registered.filter(|session: &SessionId| session.0 <= whole.state.applied.0);
         whole.state.check_current(self.fencer.me, registered, &whole.head.membership.configs).map_err(|why| {
             BackendError::Refused(format!(
                 "cannot take over: {why}, so the other node may have newer data; nothing was changed. Bring the other \

@@ -2,25 +2,23 @@
 //! when to fence the peer. Only availability depends on these decisions.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{pending, select};
-use openraft::AsyncRuntime;
-
+use super::auto_fence::{Attempt, Outcome};
 use super::event_loop::{AgentEvent, EventLoop, MAJORITY_WITHIN};
 use super::leading::KEEPER_SILENCE_MAX;
 use super::platform::Platform;
 use super::spawn;
-use super::takeover::Takeover;
-use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::two_node::SILENCE_MIN;
 use crate::engine::{LogIndex, NodeId, SessionId, State, VoterTime, fence};
 use crate::keeper_protocol::{Op, OperationOutcome, PAIRS, ToKeeper};
+use crate::raft::Unfit;
 
 /// How long a keeper that is shutting down stays up so that the node can give up its vote.
 const DEMOTION_WITHIN: Duration = Duration::from_secs(30);
+/// How often the power of a peer that is not worth fencing is checked.
+const USELESS_RETRY: Duration = Duration::from_secs(3);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between two syncs of the commit mark, unless the mode changes.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,22 +44,37 @@ pub(super) struct PeerWatch {
     is_fencing: bool,
     failures: u32,
     retry_at: Option<VoterTime>,
-    /// The error of the last attempt.
-    failure: Option<String>,
+    /// The result of the last attempt.
+    outcome: Option<Outcome>,
 }
 
 impl PeerWatch {
     pub(super) fn warning(&self) -> Option<String> {
-        self.failure.as_ref().map(|why| format!("automatic takeover failed, and is retried: {why}"))
+        match self.outcome.as_ref()? {
+            Outcome::Ended => None,
+            Outcome::Useless => Some(
+                "the other node is not fenced automatically, because this node could not run any of its packages. The takeover \
+                 waits until that node is powered off"
+                    .to_owned(),
+            ),
+            Outcome::Unreachable(why) | Outcome::Failed(why) => {
+                Some(format!("automatic takeover failed, and is retried: {why}"))
+            }
+        }
     }
 
-    pub(super) fn attempt_ended(&mut self, failure: Option<String>, now: VoterTime) {
+    pub(super) fn attempt_ended(&mut self, outcome: Outcome, now: VoterTime) {
         self.is_fencing = false;
-        if failure.is_some() {
-            self.retry_at = Some(now + fence::BACKOFF.nth(self.failures));
-            self.failures = self.failures.saturating_add(1);
-            self.failure = failure;
+        match &outcome {
+            Outcome::Ended => {}
+            Outcome::Useless => self.retry_at = Some(now + USELESS_RETRY),
+            Outcome::Unreachable(why) | Outcome::Failed(why) => {
+                tracing::warn!("automatic takeover failed: {why}");
+                self.retry_at = Some(now + fence::BACKOFF.nth(self.failures));
+                self.failures = self.failures.saturating_add(1);
+            }
         }
+        self.outcome = Some(outcome);
     }
 }
 
@@ -105,14 +118,14 @@ impl<P: Platform> EventLoop<P> {
 
     /// Whether this node is a voter of a pair, whose peer can take nothing over without it.
     pub(super) fn votes_in_pair(&self) -> bool {
-        self.consensus.read(|state| state.peer_of(self.me).is_some() && state.raft_voters.contains(&self.me))
+        self.consensus.read(|state| state.votes_in_pair(self.me))
     }
 
     /// Begins an automatic takeover if one is due.
     pub(super) fn watch_peer(&mut self, now: VoterTime) {
         let Some(peer) = self.overdue_peer(now) else {
             let watch = &mut self.peer_watch;
-            (watch.overdue, watch.failures, watch.retry_at, watch.failure) = (None, 0, None, None);
+            (watch.overdue, watch.failures, watch.retry_at, watch.outcome) = (None, 0, None, None);
             return;
         };
         let overdue = *self.peer_watch.overdue.get_or_insert(now);
@@ -128,10 +141,11 @@ impl<P: Platform> EventLoop<P> {
                 DeadInterfaces::default().with_unanswered_pings(self.pings.unreachable(state.interfaces.get(&self.me)));
             state.fence_delay_of(self.me, peer, has_dead_interface || !pings.is_empty())
         });
+        let was_unreachable = matches!(self.peer_watch.outcome, Some(Outcome::Unreachable(_)));
+        let attempt = Attempt { peer, delay, overdue, was_unreachable };
         let (takeover, back) = (self.takeover.clone(), self.to_self.clone());
         spawn::<P>(async move {
-            let failure = fence_after(&takeover, peer, delay, overdue).await;
-            let _ = back.send(AgentEvent::TakeoverEnded(failure)).await;
+            let _ = back.send(AgentEvent::TakeoverEnded(attempt.run(&takeover).await)).await;
         });
     }
 
@@ -180,7 +194,10 @@ impl<P: Platform> EventLoop<P> {
             return None;
         }
         let keeper = self.present_keeper().filter(|_| now.since(self.last_keeper_message) <= KEEPER_SILENCE_MAX)?;
-        self.consensus.fit().ok()?;
+        // Every commit leaves a node behind for a moment, which must neither delay nor cancel an attempt.
+        if matches!(self.consensus.fit(), Err(Unfit::Failed { .. } | Unfit::Stalled(_))) {
+            return None;
+        }
         let voters = self.consensus.status().voters;
         let peer_in = |state: &State| {
             state.check_current(self.me, keeper.lease.session, std::slice::from_ref(&voters)).ok()?;
@@ -192,31 +209,4 @@ impl<P: Platform> EventLoop<P> {
             peer_in(&may_be_current.then(|| self.consensus.apply_whole_log())?.ok()?.state)
         })
     }
-}
-
-/// Waits for this node's turn and takes over, unless the peer has returned since `overdue`. Returns the error.
-async fn fence_after<P: Platform>(
-    takeover: &Takeover<P>,
-    peer: NodeId,
-    delay: Duration,
-    overdue: VoterTime,
-) -> Option<String> {
-    let fencer = &takeover.fencer;
-    if !delay.is_zero() {
-        // A peer that is off cannot fence this node, so it needs no head start.
-        let is_off = async {
-            let status = fencer.answer(FenceAsk::Run { node: peer, verb: FenceVerb::Status }).await;
-            if !matches!(status, FenceSaid::Ran { code: CODE_OFF, .. }) {
-                pending::<()>().await;
-            }
-        };
-        select(pin!(is_off), pin!(P::Rt::sleep(delay))).await;
-    }
-    let is_wanted = || takeover.view.get().peer_overdue == Some(overdue);
-    let (action, by) =
-        fencer.consensus.read(|state| (state.fence_action(peer), format!("agent@{}", state.name_of(fencer.me))));
-    let action = action.filter(|_| is_wanted())?;
-    let failure = takeover.attempt(Some(action), by, is_wanted).await.err()?;
-    tracing::warn!("automatic takeover failed: {failure}");
-    Some(failure.to_string())
 }

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::api::local::Local;
-use crate::engine::VoterTime;
+use crate::api::local::{LivePackage, Local};
 use crate::engine::planner::Note;
+use crate::engine::{SessionId, VoterTime};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Published {
@@ -17,6 +17,11 @@ pub(super) struct Published {
     /// In two-node mode, since when the peer has been due for fencing, and a warning about it.
     pub(super) peer_overdue: Option<VoterTime>,
     pub(super) peer_warning: Option<String>,
+    /// The peer also runs as the only voter.
+    pub(super) is_split: bool,
+    /// See [`LocalFacts`](crate::api::local::LocalFacts).
+    pub(super) registered: Option<SessionId>,
+    pub(super) live: Vec<LivePackage>,
 }
 
 /// A shared handle to the latest snapshot.

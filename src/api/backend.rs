@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::figures::Figures;
-use super::local::Local;
+use super::local::{Local, LocalFacts};
 use super::types::diagnostics::NodeDiagnostics;
 use super::types::operations::Namespace;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
@@ -130,6 +130,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// [`Self::node_warnings`] and the other facts for `status` that [`Self::local`] lacks.
+    #[doc(hidden)]
+    fn local_facts(&self) -> LocalFacts {
+        LocalFacts { warnings: self.node_warnings(), ..LocalFacts::default() }
+    }
+
     /// This node's wall clock.
     fn wall(&self) -> WallMillis;
 
@@ -151,6 +157,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// The leader's Raft status, which alone includes the followers' progress. `None` if no leader responds.
     fn leaders_raft(&self) -> impl Future<Output = Option<RaftStatus>> + Send;
+
+    /// Whether the other node of a pair responds as the only voter, although this node is the only voter too.
+    fn peer_also_runs_alone(&self) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
+    }
 
     /// Asks the leader to transfer leadership to `to`, or by default to the best candidate.
     fn step_down(&self, to: Option<NodeId>) -> impl Future<Output = Result<(), BackendError>> + Send;

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::placement::Barred;
+use crate::engine::state::ResourceReport;
 use crate::engine::{NodeId, SessionId};
 use crate::keeper_protocol::LeaseView;
+use crate::package::PackageName;
 
 /// This node's view of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,5 +41,51 @@ impl Local {
     /// Sessions that must not be assigned packages, as far as this node knows.
     pub fn barred(&self) -> Barred {
         Barred::new(self.newest, &self.arriving, &self.unleased, &self.silent)
+    }
+}
+
+/// Further facts that only this node knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LocalFacts {
+    pub(crate) warnings: Vec<String>,
+    /// The latest session of this boot, in two-node mode.
+    pub(crate) registered: Option<SessionId>,
+    /// This node's packages, while it has no leader to report them to.
+    pub(crate) live: Vec<LivePackage>,
+}
+
+/// A package as its owner sees it now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LivePackage {
+    pub name: PackageName,
+    pub state: LiveState,
+    /// The last change.
+    pub reason: String,
+    pub resources: Vec<ResourceReport>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum LiveState {
+    Running,
+    Starting,
+    Stopping,
+    Held,
+    Stopped,
+    /// The agent has restarted, and does not supervise the package yet.
+    Unknown,
+}
+
+impl LiveState {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Starting => "starting",
+            Self::Stopping => "stopping",
+            Self::Held => "held",
+            Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
+        }
     }
 }

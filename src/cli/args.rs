@@ -35,7 +35,7 @@ pub use super::rollout::Restart;
 pub use super::run::{Clear, RunArgs};
 pub use super::serve::{Like, Serve};
 pub use super::setup::SetupArgs;
-pub use super::show::Show;
+pub use super::show::{Show, ShowOptions};
 pub use super::standalone::ForceStandalone;
 pub use super::status::StatusArgs;
 pub use super::stop::{Halt, Stop};
@@ -120,6 +120,10 @@ pub enum VerbArgs {
     /// List the packages with their states, owners and nodes
     List,
     /// Print a package's stored definition as a package file
+    #[command(name = "show")]
+    ShowWithOptions(ShowOptions),
+    /// `show` without `--stale`
+    #[command(skip)]
     Show(Show),
     /// Edit a package's stored definition in $VISUAL or $EDITOR
     ///

@@ -62,9 +62,9 @@ mod stop;
 mod switch;
 mod top;
 mod tune;
-mod two_node;
-mod unit_jobs;
+pub(crate) mod two_node;
 mod ui;
+mod unit_jobs;
 mod virtual_machine;
 pub mod witness;
 
@@ -122,7 +122,7 @@ enum Parsed {
 /// Help and errors come from the complete grammar.
 fn read(words: &[OsString]) -> Result<Parsed, clap::Error> {
     match Args::try_parse_from(words) {
-        Ok(args) => Ok(Parsed::Verb(Box::new(args))),
+        Ok(args) => Ok(Parsed::Verb(Box::new(Args { verb: show::released(args.verb), ..args }))),
         Err(error) => {
             let matches = help::command().try_get_matches_from(words)?;
             FileCommand::new(matches).map(Parsed::Files).ok_or(error)
@@ -156,6 +156,7 @@ fn check_local_only(args: &Args) -> Result<(), Failed> {
         | VerbArgs::InitWithOptions(_)
         | VerbArgs::List
         | VerbArgs::Show(_)
+        | VerbArgs::ShowWithOptions(_)
         | VerbArgs::Edit(_)
         | VerbArgs::Apply(_)
         | VerbArgs::Check(_)
@@ -280,7 +281,8 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Init(verb) => init::init(&client, out, verb).await,
         VerbArgs::InitWithOptions(verb) => init::init_with(&client, out, &verb.init, verb.force).await,
         VerbArgs::List => show::list(&client, out).await,
-        VerbArgs::Show(verb) => show::show(&client, out, verb).await,
+        VerbArgs::Show(verb) => show::show(&client, out, verb, show::Freshness::default()).await,
+        VerbArgs::ShowWithOptions(verb) => show::show(&client, out, &verb.show, verb.freshness).await,
         VerbArgs::Edit(verb) => edit::edit(&client, out, verb).await,
         VerbArgs::Apply(verb) => apply::apply(&client, out, verb).await,
         VerbArgs::Check(verb) => check::check(&client, out, verb).await,

@@ -4,6 +4,7 @@ use clap::Parser;
 use serde_json::json;
 use toml::{Table, Value};
 
+use super::args::VerbArgs;
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, word};
@@ -21,9 +22,52 @@ pub struct Show {
     pub package: PackageName,
 }
 
+/// The command line of `pkgctl show`.
+#[derive(Debug, Parser)]
+pub struct ShowOptions {
+    #[command(flatten)]
+    pub(super) show: Show,
+    #[command(flatten)]
+    pub(super) freshness: Freshness,
+}
+
+/// A command line without `--stale` parses to the variant of earlier releases.
+pub(super) fn released(verb: VerbArgs) -> VerbArgs {
+    match verb {
+        VerbArgs::ShowWithOptions(options) if !options.freshness.stale => VerbArgs::Show(options.show),
+        other => other,
+    }
+}
+
+/// The option of reads that otherwise need quorum.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(super) struct Freshness {
+    /// Read this node's copy, which needs no quorum but may lack the latest changes
+    #[arg(long)]
+    stale: bool,
+}
+
+impl Freshness {
+    /// Runs a request with the matching query string.
+    pub(super) async fn read<T>(
+        self,
+        out: &Out,
+        request: impl AsyncFnOnce(&str) -> Result<T, Failed>,
+    ) -> Result<T, Failed> {
+        if self.stale {
+            let value = request("?stale=true").await?;
+            out.progress("this is the node's own copy, which may lack the latest changes");
+            return Ok(value);
+        }
+        let advice = "If the agent runs but has no quorum, add --stale to read its own copy";
+        request("").await.map_err(|failed| if failed.is_unreachable() { failed.and(advice) } else { failed })
+    }
+}
+
 /// Prints a definition as a package file.
-pub(super) async fn show(client: &Client, out: &Out, verb: &Show) -> Result<(), Failed> {
-    let stored = stored(client, &verb.package).await?;
+pub(super) async fn show(client: &Client, out: &Out, verb: &Show, freshness: Freshness) -> Result<(), Failed> {
+    let request = async |query: &str| client.get(&format!("/v1/packages/{}{query}", verb.package)).await;
+    let stored: PackageDetail = freshness.read(out, request).await?;
     let (toml, masked) = (to_toml(&stored.definition), !is_admin(client).await?);
     if out.is_json() {
         let revision = stored.view.revision;

@@ -3,10 +3,12 @@
 use std::fmt::Display;
 
 use clap::Parser;
+use serde::Deserialize;
 
 use super::client::Client;
 use super::exit::Failed;
 use super::print::{Out, when, word};
+use crate::api::local::LivePackage;
 use crate::api::types::keep_running::StatusJson;
 use crate::api::types::{ClusterStatus, PackageDetail, Status};
 use crate::engine::state::ResourceState;
@@ -32,8 +34,10 @@ pub async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -
 }
 
 async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
-    let status: Status = client.get("/v1/status").await?;
-    out.value(&StatusJson::from(status.clone()));
+    let (status, live) = fetch(client).await?;
+    let mut json = StatusJson::from(status.clone());
+    json.live.clone_from(&live);
+    out.value(&json);
     let Some(cluster) = &status.cluster else {
         out.say(&outside(&status));
         return Ok(());
@@ -47,7 +51,29 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
         return Ok(());
     }
     packages(out, &status.packages, status.stale);
+    live_packages(out, &status, &live);
     Ok(())
+}
+
+/// The status and, if it is stale, the present state of the node's own packages.
+async fn fetch(client: &Client) -> Result<(Status, Vec<LivePackage>), Failed> {
+    #[derive(Deserialize)]
+    struct Live {
+        #[serde(default)]
+        live: Vec<LivePackage>,
+    }
+    let json: serde_json::Value = client.get("/v1/status").await?;
+    let unreadable = |error| Failed::outcome(format!("cannot parse the agent's status: {error}"));
+    Ok((Status::deserialize(&json).map_err(unreadable)?, Live::deserialize(&json).map_err(unreadable)?.live))
+}
+
+fn live_packages(out: &Out, status: &Status, live: &[LivePackage]) {
+    if live.is_empty() {
+        return;
+    }
+    let row = |one: &LivePackage| vec![one.name.to_string(), one.state.word().to_owned(), one.reason.clone()];
+    out.say("");
+    out.table(&["PACKAGE", &format!("NOW ON {}", status.node), "REASON"], &live.iter().map(row).collect::<Vec<_>>());
 }
 
 /// Prints the table of packages. For a stale status, the state column is headed WAS.
@@ -153,13 +179,15 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
 
 /// Prints this node's last known state of a package, or nothing if the agent is unreachable.
 async fn last_known(client: &Client, out: &Out, package: &PackageName) {
-    let Ok(status) = client.get::<Status>("/v1/status").await else { return };
+    let Ok((status, mut live)) = fetch(client).await else { return };
     if let Some(cluster) = &status.cluster {
         warnings(out, cluster, status.stale);
     }
     if let Some(view) = status.packages.iter().find(|view| view.name == *package) {
         packages(out, std::slice::from_ref(view), status.stale);
     }
+    live.retain(|one| one.name == *package);
+    live_packages(out, &status, &live);
 }
 
 /// A resource's table rows. Every-node and replicated resources have one per node, without a guarantee because no lease

@@ -5,13 +5,14 @@ use std::time::Duration;
 use clap::Subcommand;
 use tokio::time::{sleep, timeout};
 
+use super::args::Args;
 use super::client::Client;
 use super::exit::Failed;
 use super::follow::{GoalStatus, follow};
 use super::print::Out;
 use super::{changed, effects};
 use crate::api::types::two_node::{PeerStatus, TwoNodeRequest, TwoNodeStatus};
-use crate::api::types::{Changed, WorkedOn};
+use crate::api::types::{Changed, Status, WorkedOn};
 use crate::engine::maintenance::Scope;
 use crate::engine::view::{PackageView, StateWord};
 use crate::engine::{LogIndex, Reply};
@@ -110,6 +111,19 @@ pub(super) async fn give_up_vote(client: &Client, out: &Out) {
     };
     if timeout(DEMOTION_WITHIN, demoted).await.is_err() {
         out.warn("this node could not give up its vote, so the other node will treat a shutdown as a crash");
+    }
+}
+
+/// Warns that a node which is about to stop cannot hand over, because it is not in contact with its peer.
+pub(crate) async fn warn_if_alone(args: &Args) {
+    let Ok(client) = args.api_client() else { return };
+    let Some(peer) = mode(&client).await.peer.filter(|peer| peer.votes) else { return };
+    if client.get::<Status>("/v1/status").await.is_ok_and(|status| status.stale) {
+        let name = peer.name;
+        Out::new(args.json).warn(&format!(
+            "{name} is unreachable, so this node's packages stop. They start again when {name} returns, or after `pkgctl node \
+             start` and `pkgctl fence confirm {name}`. Do not reboot before that: a rebooted node cannot take over"
+        ));
     }
 }
 

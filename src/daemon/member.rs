@@ -84,6 +84,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
     };
     let consensus = Consensus::start(options, peers.clone()).await?;
     let member = consensus.read(|state| state.nodes.get(&me).cloned());
+    let links = member.as_ref().map(|member| member.links.clone()).unwrap_or_else(|| start.config.links.clone());
     if let Some(text) = member.and_then(|member| ignored_settings_warning(&member, &start.config, start.listen)) {
         tracing::warn!("{text}");
     }
@@ -129,7 +130,14 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         join: Arc::new(Admission { agent: agent.clone(), address: start.listen, secret: start.places.secret_file() }),
         router,
     };
-    let serving = tokio::spawn(listener.serve(ServerTls::new(&credentials)?, services));
+    let mut ports = vec![listener.serve(ServerTls::new(&credentials)?, services.clone())];
+    for address in links {
+        match Listener::bind(address) {
+            Ok(listener) => ports.push(listener.serve(ServerTls::new(&credentials)?, services.clone())),
+            Err(error) => tracing::warn!("{error}; until the agent restarts, only leases use this address in `links`"),
+        }
+    }
+    let serving = tokio::spawn(futures::future::join_all(ports));
     let plain = plain::serve(&start, &agent);
     let log_dir = start.places.log_dir();
     let rotating = tokio::spawn(logs::rotate(vec![log_dir.join("packages"), log_dir]));
@@ -144,6 +152,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         result = wait_for_shutdown(&agent) => result.map(|()| None),
         record = removal::wait_until_removed(&agent, &peers_too, &state_dir) => Ok(Some(RestartReason::Leave(record))),
         other = timing::changed(&agent, timing) => Ok(Some(RestartReason::Timing(other))),
+        // The agent has taken over, or the disk of a pair's node has room again.
         () = agent.restart_required() => Ok(Some(RestartReason::Takeover)),
         // The local API holds the sender.
         Some(order) = ordered.recv() => Ok(Some(order)),

@@ -2,7 +2,7 @@
 //!
 //! - `passive`: waits for `cluster init` or `cluster join`. `member`: runs Raft, the agent and the listeners in a cluster.
 //! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
-//! - `platform`, `users`: the agent's access to the host. `calls`: requests from other members.
+//! - `platform`, `users`, `pair_node`: the agent's access to the host. `calls`: requests from other members.
 //! - `local_api`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
 //! - `logs`, `history`, `metrics`, `notify`: log rotation, stored events, metrics and notifications.
 
@@ -16,6 +16,7 @@ mod logs;
 mod member;
 mod metrics;
 mod notify;
+mod pair_node;
 mod passive;
 mod plain;
 mod platform;
@@ -112,7 +113,11 @@ pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
         runtime.spawn_blocking(host_setup);
     }
     // Run on a worker thread, where most wakeups originate. Waking the main thread for each would dominate CPU usage.
+    let places = start.places.clone();
     let ended = runtime.block_on(runtime.spawn(run_node(start)));
+    if matches!(&ended, Ok(Err(error)) if !error.is::<DiskFailed>()) {
+        runtime.block_on(pair_node::keep_lease_if_full(&places));
+    }
     runtime.shutdown_timeout(EXIT_WAIT);
     let code = match ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic())) {
         Ok(()) => ExitCode::SUCCESS,

@@ -4,10 +4,11 @@
 //! between a delivery and the log entry, the notification is sent again with the same ID.
 //!
 //! - `delivery`: attempts and retries. `formats`: the request for each service.
-//! - `quorum`: notifications that each node sends independently when there is no leader.
+//! - `quorum`: notifications that each node sends independently when there is no leader. `pair`: their contents in two-node mode.
 
 mod delivery;
 mod formats;
+mod pair;
 mod quorum;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::delivery::{PAUSE_MAX, RETRY_FOR, RetryDelay, deliver};
-use self::quorum::Quorum;
+use self::quorum::{Condition, Topic};
 use super::platform::HostPlatform;
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
@@ -46,10 +47,15 @@ pub(super) async fn follow(agent: Agent<HostPlatform>, targets: Arc<[Target]>, s
     if targets.is_empty() {
         return;
     }
-    let (publisher, quorum) = watch::channel(Quorum::Unknown);
+    let (publishers, conditions): (Vec<_>, Vec<_>) =
+        Topic::ALL.map(|_| watch::channel(Condition::Unknown)).into_iter().unzip();
     let events = join_all(targets.iter().map(|target| notify_target(&agent, target)));
-    let losses = join_all(targets.iter().map(|target| quorum::report(&agent, target, &state_dir, quorum.clone())));
-    tokio::join!(events, losses, quorum::watch(&agent, publisher), record_outages(&agent));
+    let mut reports = Vec::new();
+    for (topic, condition) in Topic::ALL.into_iter().zip(conditions) {
+        reports
+            .extend(targets.iter().map(|target| quorum::report(&agent, target, &state_dir, topic, condition.clone())));
+    }
+    tokio::join!(events, join_all(reports), quorum::watch(&agent, publishers), record_outages(&agent));
 }
 
 /// Writes the beginning and end of outages to the ledger while this node leads.

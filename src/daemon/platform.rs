@@ -15,8 +15,9 @@ use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
 use super::metrics;
 use super::notify;
+use super::pair_node;
 use super::users::UserCache;
-use crate::agent::platform::Platform;
+use crate::agent::platform::{Platform, SessionRecord};
 use crate::api::figures::Figures;
 use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
@@ -321,6 +322,23 @@ impl Platform for HostPlatform {
 
     async fn member_at(&self, address: SocketAddr) -> Option<(ClusterId, NodeId)> {
         presence::member_at(address).await
+    }
+
+    async fn neighbours(&self, own: std::net::IpAddr) -> Vec<std::net::IpAddr> {
+        let found = crate::blocking::run("neighbours", move || neighbour::on_network_of(own)).await;
+        found.ok().flatten().unwrap_or_default()
+    }
+
+    fn record_session(&self, record: Option<SessionRecord>) {
+        pair_node::record_session(&self.places, record);
+    }
+
+    fn recorded_session(&self) -> Option<SessionRecord> {
+        pair_node::recorded_session(&self.places)
+    }
+
+    async fn has_room(&self) -> bool {
+        pair_node::has_room(&self.places).await
     }
 
     async fn host_answers(&self, address: SocketAddr) -> bool {

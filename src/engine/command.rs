@@ -444,6 +444,13 @@ pub enum Command {
         /// The answers of its devices.
         test: super::fence::PowerTest,
     },
+    /// Replaces a node's entry in [`super::State::peer_reports`].
+    ReportPeers {
+        /// The reporting node.
+        node: NodeId,
+        /// Its observations.
+        report: super::peer_report::PeerReport,
+    },
     /// Replaces [`super::State::service_problems`].
     ReportService {
         /// The leader's current findings.

@@ -39,7 +39,7 @@ pub struct Event {
     /// - Replication: `seeded`, `promoting`, `following`, `in_sync`, `stale`, `rebuilding`, `outside_writes`,
     ///   `outside_writes_gone`, `kept`.
     /// - Outages: `unavailable`, `available`, `degraded`, `repaired`.
-    /// - Sent as notifications but never stored: `quorum_lost`, `quorum_restored`.
+    /// - Sent as notifications but never stored: `quorum_lost`, `quorum_restored`, `split_brain`, `split_brain_ended`.
     pub what: String,
     pub why: Reason,
     /// The author of the entry.

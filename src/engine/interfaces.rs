@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::clip;
 use super::{Level, wording};
 use crate::engine::marker::Marker;
-use crate::package::NodeName;
+use crate::package::{NodeName, Package};
 
 /// Maximum number of interfaces, and of addresses, stored per node.
 const KEPT_MAX: usize = 64;
@@ -54,6 +54,15 @@ impl DeadInterfaces {
     /// Why the interface is dead; `None` if it works.
     pub fn why(&self, interface: &str) -> Option<&str> {
         self.0.get(interface).map(String::as_str)
+    }
+
+    /// Describes a dead interface that carries one of the package's addresses.
+    pub(crate) fn needed_by(&self, package: &Package) -> Option<String> {
+        package.resources.iter().filter_map(|resource| resource.kind.hold().address()).find_map(|ip| {
+            let interface = ip.interface();
+            let by = if ip.device.is_empty() { "interface on " } else { "" };
+            self.why(&interface).map(|why| format!("its {by}{interface} {why}"))
+        })
     }
 
     /// A summary such as `eth1 has no link, eth2 is set down`.

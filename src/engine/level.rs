@@ -184,7 +184,7 @@ impl Command {
             Command::ChangeReplication { change: Change::Demoted { .. }, .. } => Level::FIFTH,
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
-            Command::ReportHooks { .. } | Command::ReportPowerTest { .. } => Level::FIFTH,
+            Command::ReportHooks { .. } | Command::ReportPowerTest { .. } | Command::ReportPeers { .. } => Level::FIFTH,
             Command::SetTwoNode { .. } => Level::FOURTH,
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,

@@ -60,6 +60,7 @@ pub mod occupancy;
 pub mod operator;
 pub mod outage;
 pub mod output;
+pub mod peer_report;
 pub mod placement;
 pub mod planner;
 pub mod preflight;

@@ -348,13 +348,10 @@ pub(crate) fn no_ping(state: &State, entry: &PackageEntry, node: NodeId) -> Opti
     is_worse.then(|| format!("its pings to {} get no reply", targets.join(", ")))
 }
 
-/// Describes a dead interface on `node` that carries one of the package's addresses.
+/// Describes a dead interface on `node` that carries one of the package's addresses, or the loss of its `listen` network.
 pub fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
-    let dead = state.interfaces.get(&node)?;
-    entry.definition.resources.iter().filter_map(|resource| resource.kind.hold().address()).find_map(|ip| {
-        let (interface, by) = (ip.interface(), if ip.device.is_empty() { "interface on " } else { "" });
-        dead.why(&interface).map(|why| format!("its {by}{interface} {why}"))
-    })
+    let interface = state.interfaces.get(&node).and_then(|dead| dead.needed_by(&entry.definition));
+    interface.or_else(|| state.is_isolated(node).then(|| "its `listen` network is down".to_owned()))
 }
 
 /// Checks the node's stored eligibility for the package.
@@ -394,7 +391,7 @@ pub fn stays(state: &State, node: NodeId) -> Result<(), Obstacle> {
 /// replicated resource requires a current copy. A node that owes a stop of the package cannot start it.
 pub(crate) fn accepts(state: &State, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
     stays(state, node).or_else(|obstacle| if state.may_return(entry, node) { Ok(()) } else { Err(obstacle) })?;
-    let owed = state.unconfirmed_stop(&entry.definition.name, node);
+    let owed = state.unconfirmed_stop(&entry.definition.name, node).or_else(|| state.pending_power_off(node));
     owed.or_else(|| Group::of(state, entry)?.obstacle(node)).map_or(Ok(()), |why| Err(Obstacle::Unfit { why }))
 }
 

@@ -84,6 +84,9 @@ pub struct State {
     /// The levels on which a device has reported its running node as off, from level 5 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub distrusted_fence_levels: BTreeMap<NodeId, BTreeSet<u8>>,
+    /// Each node's observations of the other members, from level 5 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub peer_reports: BTreeMap<NodeId, super::peer_report::PeerReport>,
     /// Packages that get no owner until a node is fenced.
     #[serde(default)]
     pub awaiting: BTreeMap<PackageName, Awaiting>,

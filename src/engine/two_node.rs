@@ -1,4 +1,4 @@
-//! Two-node mode: a cluster of two that outlasts the loss of either node. The comments cite the rules P1 to P7 of
+//! Two-node mode: a cluster of two that outlasts the loss of either node. The comments cite the rules P1 to P9 of
 //! docs/internals/two-nodes.md.
 
 use std::collections::BTreeSet;
@@ -6,13 +6,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::state::{Phase, Session, VoterLife};
+use super::dependencies::bases;
+use super::interfaces::DeadInterfaces;
+use super::placement::{Barred, Obstacle, place};
+use super::replication::Group;
+use super::state::{Desired, PackageEntry, Phase, Session, VoterLife};
 use super::{LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::Millis;
+use crate::package::kind::ReplicationMode;
 
 /// The default of `--fence-delay`. It must exceed the time that a device needs to cut the power.
 pub(crate) const FENCE_DELAY_DEFAULT: Millis = Millis::from_secs(10);
-/// The shortest silence after which the peer is fenced. A crashed keeper restarts sooner.
+/// The shortest silence after which the peer is fenced. A crashed keeper restarts sooner. A lease resumes only after a shorter
+/// stall (P8).
 pub(crate) const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 /// The settings of the mode.
@@ -38,7 +44,7 @@ impl TwoNode {
 pub(crate) enum NotCurrent {
     #[error("two-node mode is off, or the cluster does not have exactly two members")]
     NoPair,
-    #[error("this node's keeper is not running, or has started since the two nodes were last in contact")]
+    #[error("this node has booted, or its keeper has been down, since the two nodes were last in contact")]
     Unregistered,
     #[error("this node gave up its vote or was fenced, and has not regained its vote yet")]
     NoVote,
@@ -58,6 +64,11 @@ impl State {
     pub(crate) fn peer_of(&self, node: NodeId) -> Option<NodeId> {
         let is_pair = self.two_node.on && self.nodes.len() == 2 && self.nodes.contains_key(&node);
         self.nodes.keys().copied().find(|other| is_pair && *other != node)
+    }
+
+    /// Whether the node is a voter of a pair, whose peer can take nothing over while it runs.
+    pub(crate) fn votes_in_pair(&self, node: NodeId) -> bool {
+        self.peer_of(node).is_some() && self.raft_voters.contains(&node)
     }
 
     /// Whether the node counts towards the quorum of Raft or of a lease set.
@@ -107,7 +118,7 @@ impl State {
     }
 
     /// P4. Returns the peer. `self` and `voter_sets` must result from the whole log, committed or not. `registered` is
-    /// the latest session of the running keeper, which learns only of applied entries.
+    /// the latest session of a keeper of this boot. A keeper learns only of applied entries.
     pub(crate) fn check_current(
         &self,
         me: NodeId,
@@ -139,6 +150,30 @@ impl State {
         has_device && self.two_node.fence_delay.is_some() && !self.coverage.is_on() && !self.is_ending(node)
     }
 
+    /// Whether powering off the peer costs no package, or lets `me` run or unblock one. `dead` and `has_lease` are local facts,
+    /// which cannot reach the log without the peer.
+    pub(crate) fn fencing_helps(&self, me: NodeId, peer: NodeId, dead: &DeadInterfaces, has_lease: bool) -> bool {
+        let runs_here = |entry: &PackageEntry| has_lease && entry.owner.as_ref().is_some_and(|owner| owner.node == me);
+        let can_start = |entry: &PackageEntry| {
+            let placement = place(self, entry, &Barred::default());
+            let mut obstacles = placement.ruled_out.iter().filter(|ruled| self.node_named(&ruled.name) == Some(me));
+            // A leader overcomes both of these by itself.
+            let is_temporary =
+                obstacles.any(|ruled| matches!(ruled.obstacle, Obstacle::Failed { .. } | Obstacle::NoSession));
+            entry.desired == Desired::Running
+                && self.maintenance.of(&entry.definition.name).is_none()
+                && dead.needed_by(&entry.definition).is_none()
+                && (is_temporary || placement.candidates.iter().any(|to| to.node == me))
+        };
+        let gains = |entry: &PackageEntry| {
+            if runs_here(entry) {
+                return Group::of(self, entry).is_some_and(|group| group.waits_for(peer) && group.can_spare(peer));
+            }
+            can_start(entry) && bases(self, entry).into_iter().all(|base| runs_here(base) || can_start(base))
+        };
+        self.is_idle(peer) || self.packages.values().any(gains)
+    }
+
     /// How long `me` lets its peer fence first, so that a partition does not power off both nodes. The node with more
     /// packages goes first, and on a tie the one with the lower id. A node that clients cannot reach goes last.
     pub(crate) fn fence_delay_of(&self, me: NodeId, peer: NodeId, has_dead_interface: bool) -> Duration {
@@ -146,5 +181,13 @@ impl State {
         let rank = |node: NodeId| (owners().filter(|owner| owner.node == node).count(), std::cmp::Reverse(node));
         let turn = u32::from(rank(me) < rank(peer)) + 2 * u32::from(has_dead_interface);
         self.two_node.fence_delay.unwrap_or_default().duration() * turn
+    }
+}
+
+impl Group<'_> {
+    /// Whether commits on another node's primary cannot complete while this node is absent.
+    pub(crate) fn waits_for(self, node: NodeId) -> bool {
+        let is_sync = self.mode == ReplicationMode::Sync && self.primary().is_some_and(|claim| claim.node != node);
+        is_sync && (self.min_copies >= 2 || self.members().any(|member| member == node))
     }
 }

@@ -78,11 +78,7 @@ async fn reconnect_loop(keeper: KeeperStart, requests: Receiver<ToKeeper>, event
 /// Asks the keeper to exit, on a separate connection, and waits up to `within`. An absent keeper is not an error.
 pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
     let ending = async {
-        let stream = UnixStream::connect(socket).await?;
-        let (mut reader, mut writer) = stream.into_split();
-        let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
-        write(&mut writer, &hello).await?;
-        write(&mut writer, &ToKeeper::End { why }).await?;
+        let (mut reader, _writer) = send_once(socket, &ToKeeper::End { why }).await?;
         tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
     };
     match timeout(within, ending).await {
@@ -90,6 +86,24 @@ pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
         Ok(Err(error)) => tracing::debug!(%error, "no keeper to stop"),
         Err(_elapsed) => tracing::warn!("the keeper did not exit within {within:?} and holds no lease; restart it"),
     }
+}
+
+/// Sends the keeper one heartbeat, on a separate connection. An absent keeper is not an error.
+pub(crate) async fn report_alive(socket: &Path) {
+    let report = async {
+        let (mut reader, writer) = send_once(socket, &ToKeeper::Alive).await?;
+        drop(writer);
+        tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(Duration::from_secs(1), report).await;
+}
+
+async fn send_once(socket: &Path, frame: &ToKeeper) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
+    let (reader, mut writer) = UnixStream::connect(socket).await?.into_split();
+    let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
+    write(&mut writer, &hello).await?;
+    write(&mut writer, frame).await?;
+    Ok((reader, writer))
 }
 
 /// A child process, abstracted for tests.

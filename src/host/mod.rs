@@ -31,6 +31,7 @@
 pub mod arp;
 pub(crate) mod arp_watch;
 pub mod block;
+pub(crate) mod boot;
 pub mod clock;
 mod compat;
 pub(crate) mod containment;

@@ -338,6 +338,11 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
     }
 
+    /// Whether the store has failed for lack of space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.inner.health.fault().is_some_and(|fault| fault.full)
+    }
+
     pub(super) async fn stop_raft(&self) -> std::io::Result<()> {
         self.inner.is_stopping.store(true, Ordering::SeqCst);
         self.inner.raft.shutdown().await.map_err(|e| std::io::Error::other(e.to_string()))

@@ -2,6 +2,7 @@
 //!
 //! `net` implements it over mutual TLS, the simulator over its own network.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -77,6 +78,10 @@ pub trait Peers: Clone + Send + Sync + 'static {
         body: Vec<u8>,
         within: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, PeerError>> + Send;
+
+    /// Sets each member's addresses, which calls try if the address that they name does not connect.
+    #[doc(hidden)]
+    fn set_addresses(&self, _members: BTreeMap<NodeId, Vec<SocketAddr>>) {}
 }
 
 /// Handles requests from other nodes. `from` is authenticated by the caller's certificate.

@@ -47,6 +47,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     async fn append(&self, from: NodeId, body: &[u8]) -> Answer<Appended> {
         let append: Append = parse(body)?;
         check_sender(from, append.vote)?;
+        self.check_can_follow()?;
         append.entries.iter().try_for_each(readable)?;
         // Openraft answers heartbeats without waiting for the disk, so the leader would count this node towards quorum.
         self.inner.stall.check().map_err(|stalled| stalled.to_string())?;
@@ -68,6 +69,20 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             Err(AppendError::Conflict { .. }) => Appended::Conflict,
             Err(AppendError::HigherVote(higher)) => Appended::HigherVote(vote(&higher)),
         })
+    }
+
+    /// P9: the only voter of a pair has no other leader. A peer that claims to be one has taken over too, and its log must not
+    /// replace this one.
+    fn check_can_follow(&self) -> Result<(), String> {
+        let is_only_voter = || {
+            let metrics = self.inner.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.membership_config.membership().voter_ids().eq([self.node().0])
+        };
+        if self.read(|state| state.two_node.on) && is_only_voter() {
+            return Err(format!("node {} is the only voter, and follows no other leader", self.node()));
+        }
+        Ok(())
     }
 
     async fn vote(&self, from: NodeId, body: &[u8]) -> Answer<Asked> {
@@ -104,6 +119,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let part: SnapshotPart = parse(body)?;
         let leader = part.vote;
         check_sender(from, leader)?;
+        self.check_can_follow()?;
         let known = vote(&self.inner.raft.metrics().borrow_watched().vote);
         if known.term > leader.term {
             return Ok(SnapshotTaken::Done(known));

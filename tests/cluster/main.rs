@@ -57,6 +57,8 @@ mod notifications;
 mod outages;
 mod owed_stops;
 mod page;
+mod pair_alone;
+mod pair_fencing;
 mod placement;
 mod postgresql;
 mod postgresql_backup;

@@ -46,8 +46,12 @@ fn behind_a_proxy(place: &LabNode) -> Vec<String> {
 
 /// An agent that logs the notifications of one kind of event, and of its end.
 pub fn logging(place: &LabNode, event: &str) -> Vec<String> {
+    logging_all(place, &[event])
+}
+
+pub fn logging_all(place: &LabNode, events: &[&str]) -> Vec<String> {
     let command = format!("[\"/bin/sh\", \"-c\", \"cat >> {}\"]", log_file(place).display());
-    configure(place, &format!("[[notify]]\ncommand = {command}\nevents = [{event:?}]\n"));
+    configure(place, &format!("[[notify]]\ncommand = {command}\nevents = {events:?}\n"));
     agent(place)
 }
 
@@ -61,8 +65,13 @@ pub fn until_notified(bench: &Bench, event: &str) {
     bench.until(&format!("{event} is sent"), || fs::read_to_string(&file).is_ok_and(|text| text.contains(event)));
 }
 
+/// The notifications that a node has sent, as JSON lines.
+pub fn sent_by(bench: &Bench, node: &str) -> String {
+    fs::read_to_string(log_file(bench.lab.place(node))).unwrap_or_default()
+}
+
 pub fn quorum_events(bench: &Bench, node: &str) -> Vec<String> {
-    let text = fs::read_to_string(log_file(bench.lab.place(node))).unwrap_or_default();
+    let text = sent_by(bench, node);
     let notices = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     notices
         .filter(|notice| notice["nodes"][0] == node)

@@ -23,7 +23,7 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 use pkgctl::engine::Level;
-use pkgctl::lab::{CLIENT, Database, Direction, LabSpec, Moment, NodeProcess, Writer};
+use pkgctl::lab::{CLIENT, Database, Direction, LabNode, LabSpec, Moment, NodeProcess, Writer};
 use serde_json::Value;
 
 use super::bench::{Bench, PATIENCE, PKGCTL, agent, binary_where_labs_are_allowed, lab_of};
@@ -63,6 +63,14 @@ pub fn installed() -> Option<Database> {
 
 /// Three nodes that can run the database, without a package.
 fn cluster(profile: &str, adjust: fn(LabSpec) -> LabSpec) -> Option<(Bench, Database)> {
+    cluster_of(profile, adjust, agent)
+}
+
+fn cluster_of(
+    profile: &str,
+    adjust: fn(LabSpec) -> LabSpec,
+    agent: fn(&LabNode) -> Vec<String>,
+) -> Option<(Bench, Database)> {
     let database = installed()?;
     let wrapper = database.clone();
     let lab = lab_of(adjust(LabSpec::new(PKGCTL, &NODES)).command(move |place| wrapper.on_node(place, agent(place))))?;
@@ -88,6 +96,13 @@ impl Pair {
     ) -> Option<Self> {
         let (bench, database) = cluster(profile, adjust)?;
         bench.run_definition(&definition(&bench, &database));
+        Some(Self::serving(bench, database))
+    }
+
+    /// With another command line for the agents.
+    pub fn running(profile: &str, adjust: fn(LabSpec) -> LabSpec, agent: fn(&LabNode) -> Vec<String>) -> Option<Self> {
+        let (bench, database) = cluster_of(profile, adjust, agent)?;
+        bench.run_definition(&database.definition("testpkg1", &NODES[..2], ""));
         Some(Self::serving(bench, database))
     }
 

@@ -13,9 +13,11 @@ use super::outages::{logging_quorum, quorum_events};
 use super::updates::expect;
 
 /// A fence agent that asks the test to switch the power, through the files `NODE.wanted` and `NODE.power`.
-const FENCE_AGENT: &str = r#"#!/bin/sh
+pub const FENCE_AGENT: &str = r#"#!/bin/sh
 eval "$(grep -E '^(action|nodename)=')"
 cd "${0%/*}"
+echo $action >>$nodename.calls
+while [ -e unreachable ] || [ -e $action.unreachable ]; do sleep 0.1; done
 [ ! -e broken ] || { echo 'the controller does not respond' >&2; exit 1; }
 case $action in
   status) [ "$(cat $nodename.power)" = on ] || exit 2 ;;
@@ -53,13 +55,16 @@ pub fn until_both_vote(bench: &Bench) {
 
 /// n1 and n2 in two-node mode, with the package on n1. Further nodes have not joined.
 fn pair(nodes: &[&str]) -> Option<Bench> {
-    let bench = Bench::founded_with(nodes, "vm", logging_quorum)?;
+    Bench::founded_with(nodes, "vm", logging_quorum).map(into_pair)
+}
+
+pub fn into_pair(bench: Bench) -> Bench {
     bench.join("n2");
     bench.run_package(&["n1", "n2"]);
     until_both_vote(&bench);
     expect(run(&bench, "n1", "status"), 0, "pkgctl cluster two-node on");
     expect(run(&bench, "n2", "cluster two-node on"), 0, "causes split-brain");
-    Some(bench)
+    bench
 }
 
 #[lab]

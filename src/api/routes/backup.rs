@@ -8,7 +8,7 @@ use axum::response::Response;
 use futures::{StreamExt, stream};
 use serde::Serialize;
 
-use super::body::{Body, By};
+use super::body::{Body, By, Freshness, QueryParams};
 use super::kv::saved;
 use super::packages::change;
 use crate::api::backend::Backend;
@@ -23,8 +23,11 @@ use crate::package;
 use crate::package::kind::Hold;
 
 /// `GET /v1/cluster/backup`: a [`BackupStart`], the packages, then the lines of `GET /v1/save/`, all from one log index.
-pub(super) async fn backup<D: Backend>(State(backend): State<D>) -> Result<Response, ApiError> {
-    backend.linearize().await?;
+pub(super) async fn backup<D: Backend>(
+    State(backend): State<D>,
+    QueryParams(freshness): QueryParams<Freshness>,
+) -> Result<Response, ApiError> {
+    freshness.reached(&backend).await?;
     let (settings, keys) = backend.read(|state| (Settings::of(state), saved(state, Range::All)));
     let mut settings = settings.ok_or(Rejected::NoCluster)?;
     let packages = std::mem::take(&mut settings.packages);

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::net::http::Caller;
 use crate::package::{NodeName, PackageName};
@@ -82,6 +83,22 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
             return Err(bad("not UTF-8 (for binary data, use a transaction with `base64`)"));
         }
         Query::try_from_uri(&parts.uri).map(|Query(asked)| Self(asked)).map_err(|e: QueryRejection| bad(&e.body_text()))
+    }
+}
+
+/// The query of a read that needs quorum, unless it asks for this node's copy.
+#[derive(Debug, Default, serde::Deserialize)]
+pub struct Freshness {
+    #[serde(default)]
+    stale: bool,
+}
+
+impl Freshness {
+    pub(super) async fn reached(&self, backend: &impl Backend) -> Result<(), ApiError> {
+        if !self.stale {
+            backend.linearize().await?;
+        }
+        Ok(())
     }
 }
 

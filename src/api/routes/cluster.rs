@@ -34,6 +34,11 @@ pub async fn remove<D: Backend>(
     by: By,
     Body(request): Body<RemoveRequest>,
 ) -> Result<Json<Changed>, ApiError> {
+    if backend.peer_also_runs_alone().await {
+        let text = "the other node also runs alone and may hold changes, which it could not export after a removal; run \
+                    `pkgctl cluster leave --export DIR` there first";
+        return Err(ApiError::new(StatusCode::CONFLICT, "rejected", text));
+    }
     let silent = unresponsive_sessions(&backend).await;
     backend.read(|state| removal_waits_for_nobody(state, &request.node, &silent))?;
     change(&backend, Command::RemoveNode { node: request.node }, by).await

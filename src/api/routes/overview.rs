@@ -17,7 +17,7 @@ use super::body::QueryParams;
 use super::status::{AGENT_GONE_AFTER, cluster_status, silence, view};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::local::Local;
+use crate::api::local::{Local, LocalFacts};
 use crate::api::types::overview::{Headline, Overview, PackageSummary};
 use crate::engine::planner::Note;
 use crate::engine::{LogIndex, NodeId, WallMillis};
@@ -71,7 +71,7 @@ struct CacheKey {
 
 impl CacheKey {
     fn of(applied: LogIndex, known: &NodeInputs) -> Self {
-        let NodeInputs { local, raft, notes, stale, waits, warnings, leader } = known;
+        let NodeInputs { local, raft, notes, stale, waits, facts, leader } = known;
         // The remaining lease time changes constantly; only whether it is zero matters.
         let left = Millis(u64::from(local.lease.left > Millis(0)));
         let lease = LeaseView { left, ..local.lease.clone() };
@@ -90,7 +90,7 @@ impl CacheKey {
             local: Local { lease, ..local.clone() },
             notes: notes.clone(),
             waits: waits.clone(),
-            warnings: warnings.clone(),
+            warnings: facts.warnings.clone(),
             heard,
         }
     }
@@ -103,7 +103,7 @@ struct NodeInputs {
     notes: Vec<Note>,
     stale: bool,
     waits: Option<String>,
-    warnings: Vec<String>,
+    facts: LocalFacts,
     leader: Option<RaftStatus>,
 }
 
@@ -113,7 +113,7 @@ impl NodeInputs {
         let stale = !has_leader_contact(backend, &raft);
         let waits = if stale { None } else { timeout(LEADER_TIMEOUT, backend.change_waits()).await.ok().flatten() };
         let leader = if stale { None } else { timeout(LEADER_TIMEOUT, backend.leaders_raft()).await.ok().flatten() };
-        Self { local, raft, notes, stale, waits, warnings: backend.node_warnings(), leader }
+        Self { local, raft, notes, stale, waits, facts: backend.local_facts(), leader }
     }
 }
 
@@ -154,12 +154,12 @@ pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
 }
 
 fn overview_of<D: Backend>(backend: &D, known: &NodeInputs) -> (LogIndex, Overview) {
-    let NodeInputs { local, raft, notes, stale, waits, warnings, leader } = known;
+    let NodeInputs { local, raft, notes, stale, waits, facts, leader } = known;
     let stale = *stale;
     backend.read(|state| {
         let cluster = state.cluster.as_ref();
-        let cluster = cluster
-            .map(|cluster| cluster_status(state, cluster, raft, local, leader.as_ref(), waits.clone(), warnings));
+        let cluster =
+            cluster.map(|cluster| cluster_status(state, cluster, raft, local, leader.as_ref(), waits.clone(), facts));
         let views = state.packages.keys().filter_map(|name| view(state, name, notes));
         let packages: Vec<PackageSummary> = views.map(PackageSummary::of).collect();
         let headline = Headline::of(cluster.as_ref(), &packages, stale);

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::Deserialize;
 
-use super::body::{Body, By, PathName, QueryParams, name};
+use super::body::{Body, By, Freshness, PathName, QueryParams, name};
 use super::permits::is_admin;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -115,9 +115,10 @@ pub async fn show<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     granted: Option<Extension<Grant>>,
+    QueryParams(freshness): QueryParams<Freshness>,
 ) -> Answer<PackageDetail> {
     let package = name(&given)?;
-    backend.linearize().await?;
+    freshness.reached(&backend).await?;
     let notes = backend.notes();
     let detail = backend.read(|state| {
         let entry = state.packages.get(&package)?;

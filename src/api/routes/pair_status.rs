@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::local::Local;
+use crate::api::local::{Local, LocalFacts};
 use crate::api::types::warning::WarningKind::VotersDown;
 use crate::engine::replication::Group;
 use crate::engine::{NodeId, State};
-use crate::package::kind::ReplicationMode;
 use crate::raft::RaftStatus;
 
 /// Whether either node could fail now, and the other would take over unaided. `up` holds the voters that work.
@@ -25,7 +24,13 @@ fn is_in_contact(state: &State, raft: &RaftStatus, peer: NodeId) -> bool {
 }
 
 /// Replaces the warnings about voters.
-pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: NodeId) -> Vec<String> {
+pub(super) fn warnings(
+    state: &State,
+    raft: &RaftStatus,
+    local: &Local,
+    facts: &LocalFacts,
+    peer: NodeId,
+) -> Vec<String> {
     let (me, name) = (local.node, state.name_of(peer));
     let is_peer_up = state.present(&local.silent).contains(&peer) && is_in_contact(state, raft, peer);
     let peer_votes = state.voting_peer_of(me, &raft.voters).is_some();
@@ -38,7 +43,7 @@ pub(super) fn warnings(state: &State, raft: &RaftStatus, local: &Local, peer: No
             "two-node mode: {name} is absent, and this node continues alone, without failover. {name} rejoins \
              automatically when it starts"
         )),
-        (false, true) => Some(format!("{VotersDown} {name}. {}", lost_peer(state, raft, local, &name))),
+        (false, true) => Some(format!("{VotersDown} {name}. {}", lost_peer(state, raft, local, facts, &name))),
     };
     let mut waiting = if is_peer_up { Vec::new() } else { waiting_writes(state, peer) };
     if !is_peer_up && !state.is_idle(peer) {
@@ -60,19 +65,28 @@ fn manual_takeover(state: &State) -> Option<String> {
     ))
 }
 
-fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, name: &str) -> String {
-    if let Err(why) = state.check_current(local.node, local.lease.session, std::slice::from_ref(&raft.voters)) {
+fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, facts: &LocalFacts, name: &str) -> String {
+    let registered = local.lease.session.or(facts.registered);
+    if let Err(why) = state.check_current(local.node, registered, std::slice::from_ref(&raft.voters)) {
         return format!(
-            "This node cannot run packages or take over: {why}. Bring {name} back; if it cannot return, see \
+            "This node cannot run packages or take over: {why}. It waits for {name}; if that node cannot return, see \
              docs/guides/standalone.md"
         );
     }
-    let own =
-        if local.lease.is_live() { "keeps its lease" } else { "has lost its lease, and its packages have stopped" };
-    let automatic =
-        if state.fences_automatically(local.node) { " If this lasts, this node tries to fence it." } else { "" };
+    if raft.fatal.is_some() {
+        return format!(
+            "Nothing can fail over or be changed, because this node cannot write the log that it shares with {name}"
+        );
+    }
+    let own = match local.lease.session {
+        None => "has a restarted keeper, and starts no packages by itself",
+        Some(_) if local.lease.over => "has lost its lease, and its packages have stopped",
+        Some(_) => "keeps its lease",
+    };
+    let is_automatic = local.lease.session.is_some() && state.fences_automatically(local.node);
+    let automatic = if is_automatic { " If this lasts, this node tries to fence it." } else { "" };
     format!(
-        "This node {own} (two-node mode). Nothing can fail over, be changed or be reported without {name}.\
+        "This node {own} (two-node mode). Nothing can fail over or be changed without {name}.\
          {automatic} Once you have verified that {name} is powered off, run `pkgctl fence confirm {name}` on this node"
     )
 }
@@ -81,11 +95,10 @@ fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, name: &str) -> Str
 fn waiting_writes(state: &State, peer: NodeId) -> Vec<String> {
     let name = state.name_of(peer);
     let warning = |group: Group<'_>| {
-        group.primary().filter(|claim| claim.node != peer && group.mode == ReplicationMode::Sync)?;
         let until = match group.min_copies {
+            _ if !group.waits_for(peer) => return None,
             2.. => "until it returns, because of min_copies",
-            _ if group.members().any(|node| node == peer) => "until it returns, is fenced or is confirmed off",
-            _ => return None,
+            _ => "until it returns, is fenced or is confirmed off",
         };
         Some(format!("writes to '{}' wait for {name} {until}", group.entry.definition.name))
     };

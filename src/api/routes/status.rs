@@ -11,7 +11,7 @@ use super::body::QueryParams;
 use super::pair_status;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::local::Local;
+use crate::api::local::{Local, LocalFacts};
 use crate::api::types::keep_running::{KeepRunning, StatusJson};
 use crate::api::types::warning::WarningKind::{Drained, Maintenance, NoLeader, NoTolerance, VotersDown};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
@@ -47,10 +47,12 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     // The leader knows which agents respond. A voter without an agent cannot vote, and a node is not down if only its
     // keeper is unresponsive.
     let leader = if stale { None } else { backend.leaders_raft().await };
+    let facts = backend.local_facts();
     let answer = backend.read(|state| Status {
-        cluster: state.cluster.as_ref().map(|cluster| {
-            cluster_status(state, cluster, &raft, &local, leader.as_ref(), waits.clone(), &backend.node_warnings())
-        }),
+        cluster: state
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster_status(state, cluster, &raft, &local, leader.as_ref(), waits.clone(), &facts)),
         removed: None,
         local: local.clone(),
         node: backend.node_name(),
@@ -59,6 +61,9 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
         packages: state.packages.keys().filter_map(|name| view(state, name, &notes)).map(PackageView::masked).collect(),
     });
     let mut json = StatusJson::from(answer);
+    if stale {
+        json.live = facts.live;
+    }
     if let Some(leader) = &leader {
         json.needed_voters = Some(backend.read(|state| {
             let needed = tolerance(state, &local, leader).needed_voters();
@@ -113,7 +118,7 @@ pub(super) fn cluster_status(
     local: &Local,
     leader: Option<&RaftStatus>,
     waits: Option<String>,
-    node_warnings: &[String],
+    facts: &LocalFacts,
 ) -> ClusterStatus {
     let answering = leader.map(|leader| answering(cluster, leader)).unwrap_or_default();
     let unresponsive_agents = leader.map(|leader| unresponsive_agents(state, local, leader)).unwrap_or_default();
@@ -128,7 +133,7 @@ pub(super) fn cluster_status(
         let who = names(state, &apart.iter().copied().collect::<Vec<_>>());
         format!(
             "{who}: reachable only over `links` (the backup networks); the `listen` network is down there or on this \
-             node. A node that the others cannot reach on the `listen` network releases its packages"
+             node. Packages leave a node that alone has lost the `listen` network"
         )
     });
     let messages = messages.chain(unreached).chain(unresponsive_agents.difference(&apart).map(|id| {
@@ -154,10 +159,10 @@ pub(super) fn cluster_status(
         term: raft.term,
         survives,
         lease_sets_changing: state.lease_sets.len() > 1,
-        warnings: warnings(state, raft, local, &answering)
+        warnings: warnings(state, raft, local, facts, &answering)
             .into_iter()
             .chain(messages)
-            .chain(node_warnings.to_vec())
+            .chain(facts.warnings.clone())
             .collect(),
         change_waits: waits,
         level: state.level,
@@ -368,12 +373,18 @@ fn hook_warnings(state: &ClusterState) -> impl Iterator<Item = String> {
     })
 }
 
-fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &BTreeSet<NodeId>) -> Vec<String> {
+fn warnings(
+    state: &ClusterState,
+    raft: &RaftStatus,
+    local: &Local,
+    facts: &LocalFacts,
+    answering: &BTreeSet<NodeId>,
+) -> Vec<String> {
     let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
     all.extend(standalone_warning(state));
     let peer = state.peer_of(local.node);
     all.extend(match peer {
-        Some(peer) => pair_status::warnings(state, raft, local, peer),
+        Some(peer) => pair_status::warnings(state, raft, local, facts, peer),
         None => tolerance_warnings(state, local, answering),
     });
     all.extend(watchdog_warnings(state, local));
@@ -450,11 +461,8 @@ fn warnings(state: &ClusterState, raft: &RaftStatus, local: &Local, answering: &
             local.agent_version
         )
     }));
-    all.extend(
-        raft.fatal
-            .iter()
-            .map(|why| format!("this node's store has failed, so the node has taken itself out of service: {why}")),
-    );
+    let effect = if peer.is_some() { "" } else { ", so the node has taken itself out of service" };
+    all.extend(raft.fatal.iter().map(|why| format!("this node's store has failed{effect}: {why}")));
     all
 }
 
@@ -546,8 +554,13 @@ mod tests {
 
     fn warned(lease: LeaseView) -> bool {
         let local = Local { lease, ..Local::default() };
-        let all =
-            warnings(&ClusterState::default(), &RaftStatus::empty(NodeId(1), Role::Follower), &local, &BTreeSet::new());
+        let all = warnings(
+            &ClusterState::default(),
+            &RaftStatus::empty(NodeId(1), Role::Follower),
+            &local,
+            &LocalFacts::default(),
+            &BTreeSet::new(),
+        );
         all.iter().any(|text| text.contains("clocks differ in rate by 5.0 %"))
     }
 

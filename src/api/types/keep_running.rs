@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::warning::WarningKind::FailoverOff;
 use super::{ClusterStatus, Status};
+use crate::api::local::LivePackage;
 use crate::engine::{LogIndex, State};
 use crate::package::NodeName;
 
@@ -66,11 +67,14 @@ pub(crate) struct StatusJson {
     /// The voters whose shutdown would cost a quorum; absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needed_voters: Option<Vec<NodeName>>,
+    /// In a stale status, the present state of this node's own packages.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub live: Vec<LivePackage>,
 }
 
 impl From<Status> for StatusJson {
     fn from(status: Status) -> Self {
         let failover_off = status.cluster.as_ref().is_some_and(ClusterStatus::is_failover_off);
-        Self { status, failover_off, needed_voters: None }
+        Self { status, failover_off, needed_voters: None, live: Vec::new() }
     }
 }

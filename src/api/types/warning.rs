@@ -18,10 +18,11 @@ pub(crate) enum WarningKind {
     Maintenance,
     NoLeader,
     AddressConflict,
+    SplitBrain,
 }
 
 impl WarningKind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::FailoverOff,
         Self::VotersDown,
         Self::NoTolerance,
@@ -30,6 +31,7 @@ impl WarningKind {
         Self::Maintenance,
         Self::NoLeader,
         Self::AddressConflict,
+        Self::SplitBrain,
     ];
 
     const fn phrase(self) -> &'static str {
@@ -42,13 +44,16 @@ impl WarningKind {
             Self::Maintenance => "is in maintenance",
             Self::NoLeader => "no leader is",
             Self::AddressConflict => "address conflict",
+            Self::SplitBrain => "split-brain:",
         }
     }
 
     pub(crate) fn of(warning: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| match matches!(kind, Self::FailoverOff | Self::AddressConflict) {
-            true => warning.starts_with(kind.phrase()),
-            false => warning.contains(kind.phrase()),
+        Self::ALL.into_iter().find(|kind| {
+            match matches!(kind, Self::FailoverOff | Self::AddressConflict | Self::SplitBrain) {
+                true => warning.starts_with(kind.phrase()),
+                false => warning.contains(kind.phrase()),
+            }
         })
     }
 }
@@ -82,7 +87,7 @@ mod tests {
             "no leader is known to this node",
             "address conflict: 10.0.0.9 is up on n1",
         ];
-        assert_eq!(released.map(WarningKind::of), WarningKind::ALL.map(Some));
+        assert_eq!(released.map(WarningKind::of), WarningKind::ALL.map(Some)[..released.len()]);
         assert_eq!(WarningKind::of("a notification could not be delivered: failover is off"), None);
     }
 }

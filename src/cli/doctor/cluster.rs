@@ -35,6 +35,10 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     for warning in &survey.cluster.warnings {
         match WarningKind::of(warning) {
             Some(WarningKind::AddressConflict) => conflicts.push(warning),
+            Some(WarningKind::SplitBrain) => {
+                let remedy = "see docs/guides/two-nodes.md".to_owned();
+                findings.push(Finding::problem("split-brain", warning.clone(), remedy));
+            }
             Some(WarningKind::FailoverOff) | None => other.push(warning),
             // `doctor` has its own findings for these.
             Some(

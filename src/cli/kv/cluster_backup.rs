@@ -14,6 +14,7 @@ use super::save::{Saved, into_file, next_value, open, protect_contents};
 use super::{Client, Failed, Out, backup};
 use crate::api::types::backup::{BackupStart, RestoreRequest, Restored};
 use crate::cli::print::count;
+use crate::cli::show::Freshness;
 use crate::engine::Token;
 
 /// How many items a message names.
@@ -24,6 +25,8 @@ const NAMED_MAX: usize = 20;
 pub struct ClusterBackup {
     /// The file to create or replace. It contains secrets, so only its owner can read it
     file: PathBuf,
+    #[command(flatten)]
+    freshness: Freshness,
 }
 
 /// `pkgctl cluster restore`.
@@ -49,7 +52,8 @@ pub struct ClusterRestore {
 /// Writes the backup file.
 pub async fn backup(client: &Client, out: &Out, verb: &ClusterBackup) -> Result<(), Failed> {
     let path = destination(&verb.file)?;
-    let mut lines = open(client, "/v1/cluster/backup".to_owned()).await?;
+    let mut lines =
+        verb.freshness.read(out, async |query| open(client, format!("/v1/cluster/backup{query}")).await).await?;
     let BackupStart { mut settings, packages } = next_value(&mut lines).await?;
     for _ in 0..packages {
         settings.packages.push(next_value(&mut lines).await?);

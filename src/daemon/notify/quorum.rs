@@ -1,4 +1,4 @@
-//! Reports the loss of quorum. No leader exists then and nothing can be recorded, so each node reports for itself.
+//! Reports the loss of quorum and its effects. No leader exists then and nothing can be recorded, so each node reports for itself.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::cluster_name;
 use super::delivery::{RETRY_FOR, RetryDelay, deliver};
+use super::{cluster_name, pair};
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
@@ -28,51 +28,90 @@ const LOST_AFTER: Duration = Duration::from_secs(10);
 /// How long it must be back, so that a flapping link is reported once.
 const RESTORED_AFTER: Duration = Duration::from_secs(5);
 
-const PEER_LOST: &str = "the other node of the pair does not respond. No package can fail over, and synchronously \
-     replicated writes may wait, until that node returns, is fenced or is confirmed off";
-
-/// Whether this node has quorum.
+/// A problem that a node reports by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Quorum {
-    Unknown,
-    Present,
-    Lost { cause: &'static str, at: WallMillis },
+pub(super) enum Topic {
+    Quorum,
+    /// Packages of a pair that has no quorum are down.
+    Outage,
+    SplitBrain,
 }
 
-/// Publishes each lasting change.
-pub(super) async fn watch(agent: &Agent<HostPlatform>, quorum: watch::Sender<Quorum>) {
-    let (mut was_missing, mut since) = (false, agent.platform.now());
+impl Topic {
+    pub(super) const ALL: [Self; 3] = [Self::Quorum, Self::Outage, Self::SplitBrain];
+
+    /// The name for keys and files, and the events for the problem and for its end.
+    fn names(self) -> [&'static str; 3] {
+        match self {
+            Self::Quorum => ["quorum", "quorum_lost", "quorum_restored"],
+            Self::Outage => ["outage", "unavailable", "available"],
+            Self::SplitBrain => ["split-brain", "split_brain", "split_brain_ended"],
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Problem {
+    pub sentence: String,
+    /// The affected packages; all if empty.
+    pub packages: BTreeSet<PackageName>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Condition {
+    Unknown,
+    Fine,
+    Faulty { problem: Problem, at: WallMillis },
+}
+
+/// Publishes each lasting change. `conditions` has the order of [`Topic::ALL`].
+pub(super) async fn watch(agent: &Agent<HostPlatform>, conditions: Vec<watch::Sender<Condition>>) {
+    let mut seen = Topic::ALL.map(|_| (false, agent.platform.now()));
     loop {
         let cause = missing(agent).await;
-        if cause.is_some() != was_missing {
-            (was_missing, since) = (cause.is_some(), agent.platform.now());
-        }
-        let lasted = agent.platform.now().since(since);
+        let node = agent.node_name();
+        let everywhere = |sentence| Problem { sentence, packages: BTreeSet::new() };
         let lease = agent.read(|state| state.cluster.as_ref().map(|cluster| cluster.profile.ttl().duration()));
-        let current = *quorum.borrow();
-        match (cause, current) {
-            (Some(cause), Quorum::Unknown | Quorum::Present) if lasted >= LOST_AFTER + lease.unwrap_or_default() => {
-                quorum.send_replace(Quorum::Lost { cause, at: agent.wall() });
+        for ((topic, condition), (was_faulty, since)) in Topic::ALL.into_iter().zip(&conditions).zip(&mut seen) {
+            let problem = match topic {
+                Topic::Quorum => cause
+                    .as_ref()
+                    .map(|cause| everywhere(format!("{node} has lost quorum: {cause}. Run `pkgctl status` on {node}"))),
+                Topic::Outage => cause.as_ref().and_then(|_| pair::outage(agent)),
+                Topic::SplitBrain => pair::split_brain(agent).map(everywhere),
+            };
+            let now = agent.platform.now();
+            // Quorum alone does not end an outage.
+            let is_unresolved =
+                topic == Topic::Outage && problem.is_none() && cause.is_none() && agent.read(pair::lacks_service);
+            if problem.is_some() != *was_faulty || is_unresolved {
+                (*was_faulty, *since) = (problem.is_some(), now);
             }
-            (None, Quorum::Unknown | Quorum::Lost { .. }) if lasted >= RESTORED_AFTER => {
-                quorum.send_replace(Quorum::Present);
+            let lasted = now.since(*since);
+            let is_certain = topic == Topic::SplitBrain || lasted >= LOST_AFTER + lease.unwrap_or_default();
+            let current = condition.borrow().clone();
+            match (problem, current) {
+                (Some(problem), Condition::Unknown | Condition::Fine) if is_certain => {
+                    condition.send_replace(Condition::Faulty { problem, at: agent.wall() });
+                }
+                (None, Condition::Unknown | Condition::Faulty { .. }) if lasted >= RESTORED_AFTER => {
+                    condition.send_replace(Condition::Fine);
+                }
+                _ => {}
             }
-            _ => {}
         }
         sleep(PROBE_EVERY).await;
     }
 }
 
-async fn missing(agent: &Agent<HostPlatform>) -> Option<&'static str> {
-    let is_pair = agent.read(|state| state.peer_of(agent.me).is_some());
+async fn missing(agent: &Agent<HostPlatform>) -> Option<String> {
     if agent.linearize().await.is_err() {
-        return Some(match agent.read(|state| state.coverage.is_on()) {
-            _ if is_pair => PEER_LOST,
-            true => "it cannot reach a majority of the voters; packages keep running because of `--keep-running`",
-            false => {
-                "it cannot reach a majority of the voters; without a majority, packages stop when their leases expire"
-            }
-        });
+        let general = if agent.read(|state| state.coverage.is_on()) {
+            "it cannot reach a majority of the voters; packages keep running because of `--keep-running`"
+        } else {
+            "it cannot reach a majority of the voters; without a majority, packages stop when their leases expire"
+        };
+        return pair::peer_lost(agent).or(Some(general.to_owned()));
     }
     let silent = agent.local().silent;
     let is_lost = |state: &State, peer| {
@@ -80,19 +119,22 @@ async fn missing(agent: &Agent<HostPlatform>) -> Option<&'static str> {
         both_vote && !state.present(&silent).contains(&peer)
     };
     if agent.read(|state| state.peer_of(agent.me).is_some_and(|peer| is_lost(state, peer))) {
-        return Some(PEER_LOST);
+        return pair::peer_lost(agent);
     }
     if agent.read(|state| Tolerance::of(state, state.present(&silent)).lacks_only_lease_quorum()) {
-        return Some("a voter failed during a change of voters, and no package can fail over until it returns");
+        return Some(
+            "a voter failed during a change of voters, and no package can fail over until it returns".to_owned(),
+        );
     }
     // If most keepers are down, including this one, its session cannot expire and the state shows its packages as running.
     let lease = agent.local().lease;
     let owns = agent.read(|state| {
         state.packages.values().filter_map(|entry| entry.owner.as_ref()).any(|owner| owner.node == agent.me)
     });
-    (owns && (!lease.is_live() || lease.left == Millis(0))).then_some(
-        "its keeper cannot renew its lease, so its packages have stopped, and no other node has taken them over",
-    )
+    (owns && (!lease.is_live() || lease.left == Millis(0))).then(|| {
+        "its keeper cannot renew its lease, so its packages have stopped, and no other node has taken them over"
+            .to_owned()
+    })
 }
 
 /// Sends a target one notification for each loss and one for each recovery.
@@ -100,20 +142,21 @@ pub(super) async fn report(
     agent: &Agent<HostPlatform>,
     target: &Target,
     state_dir: &Path,
-    mut quorum: watch::Receiver<Quorum>,
+    topic: Topic,
+    mut condition: watch::Receiver<Condition>,
 ) {
     // The recovery must be reported even if the node restarts first.
-    let marker = state_dir.join(format!("quorum-lost-{:08x}", crc32fast::hash(target.name.as_bytes())));
+    let marker = state_dir.join(format!("{}-lost-{:08x}", topic.names()[0], crc32fast::hash(target.name.as_bytes())));
     let mut is_open = on_disk(&marker, |path| path.exists()).await;
-    while quorum.changed().await.is_ok() {
-        let current = *quorum.borrow_and_update();
-        let is_lost = matches!(current, Quorum::Lost { .. });
-        let Some(alert) = alert(agent, target, current).filter(|_| is_lost != is_open) else { continue };
+    while condition.changed().await.is_ok() {
+        let current = condition.borrow_and_update().clone();
+        let is_lost = matches!(current, Condition::Faulty { .. });
+        let Some(alert) = alert(agent, target, topic, &current).filter(|_| is_lost != is_open) else { continue };
         let (mut backoff, began) = (RetryDelay::new(), agent.platform.now());
         let is_delivered = loop {
             let Err(failure) = deliver(&target.way, &cluster_name(agent), &alert).await else { break true };
             // The fault that cost the quorum may also block the target, for any length of time.
-            let is_due = agent.platform.now().since(began) < RETRY_FOR || (is_lost && *quorum.borrow() == current);
+            let is_due = agent.platform.now().since(began) < RETRY_FOR || (is_lost && *condition.borrow() == current);
             match backoff.pause(&target.name, &failure).filter(|_| is_due) {
                 Some(pause) => sleep(pause).await,
                 None => break false,
@@ -131,24 +174,35 @@ async fn on_disk(path: &Path, call: impl FnOnce(PathBuf) -> bool + Send + 'stati
     matches!(tokio::time::timeout(PROBE_EVERY, call).await, Ok(Ok(true)))
 }
 
-fn alert(agent: &Agent<HostPlatform>, target: &Target, quorum: Quorum) -> Option<Alert> {
+fn alert(agent: &Agent<HostPlatform>, target: &Target, topic: Topic, condition: &Condition) -> Option<Alert> {
     let node = agent.node_name();
-    let (event, at, sentence) = match quorum {
-        Quorum::Unknown => return None,
-        Quorum::Present => ("quorum_restored", agent.wall(), format!("{node} has quorum again")),
-        Quorum::Lost { cause, at } => {
-            ("quorum_lost", at, format!("{node} has lost quorum: {cause}. Run `pkgctl status` on {node}"))
+    let [name, begins, ends] = topic.names();
+    let (event, at, Problem { sentence, packages: affected }) = match condition {
+        Condition::Unknown => return None,
+        Condition::Faulty { problem, at } => (begins, *at, problem.clone()),
+        Condition::Fine => {
+            let sentence = match topic {
+                Topic::Quorum => format!("{node} has quorum again"),
+                Topic::Outage => format!("the outage that {node} reported has ended"),
+                Topic::SplitBrain => format!("{node} no longer detects a split-brain"),
+            };
+            (ends, agent.wall(), Problem { sentence, packages: BTreeSet::new() })
         }
     };
     let severity: Severity = target.choice.takes_kind(event)?;
-    let is_chosen = |name: &PackageName| target.choice.packages.is_empty() || target.choice.packages.contains(name);
+    let is_chosen = |name: &PackageName| {
+        [&target.choice.packages, &affected].iter().all(|names| names.is_empty() || names.contains(name))
+    };
     let packages: BTreeSet<PackageName> = agent.read(|state| {
         let wanted = state.packages.iter().filter(|(name, entry)| entry.desired == Desired::Running && is_chosen(name));
         wanted.map(|(name, _)| name.clone()).collect()
     });
-    let key = format!("quorum/{node}");
+    if packages.is_empty() && !affected.is_empty() {
+        return None;
+    }
+    let key = format!("{name}/{node}");
     // There is no log entry, and receivers may drop a notification whose id they have seen.
-    let (id, events, nodes) = (LogIndex(at.0), [event.to_owned()].into(), [node].into());
+    let (id, events, nodes) = (LogIndex(at.0 + topic as u64), [event.to_owned()].into(), [node].into());
     let notice = Notice { id, at, events, severity, packages, nodes, sentence };
-    Some(Alert { notice, key, resolves: quorum == Quorum::Present })
+    Some(Alert { notice, key, resolves: *condition == Condition::Fine })
 }

@@ -273,6 +273,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.replication.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
     step.state.fence_devices.remove(&node);
     step.state.distrusted_fence_levels.remove(&node);
+    step.state.peer_reports.remove(&node);
     step.state.added_fence_devices.remove(&node);
     step.state.fencing.remove(&node);
     step.state.fenced.remove(&node);

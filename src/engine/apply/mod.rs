@@ -174,6 +174,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportProbes { node, results } => switchover::report_probes(step, *node, results),
         Command::ReportHooks { package, result } => hooks::report(step, package, result),
         Command::ReportPowerTest { node, test } => fence::report_power_test(step, *node, test),
+        Command::ReportPeers { node, report } => node::report_peers(step, *node, report),
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),

@@ -7,6 +7,7 @@ use super::contradiction::unplaceable;
 use super::step::{NewEvent, Step, clip};
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::maintenance::Directive;
+use crate::engine::peer_report::PeerReport;
 use crate::engine::state::Watchdog;
 use crate::engine::{Level, NodeId, Rejected, Reply, WallMillis, wording};
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
@@ -104,6 +105,25 @@ pub(super) fn report_network(
     let contested = report_conflicts(step, node, contested)?;
     let interfaces = report_interfaces(step, node, dead)?;
     Ok(if contested == Reply::Done { contested } else { interfaces })
+}
+
+/// Stores a node's observations of other members. The loss and the return of its `listen` network are events.
+pub(super) fn report_peers(step: &mut Step, node: NodeId, report: &PeerReport) -> Result<Reply, Rejected> {
+    let name = step.member(node)?;
+    let before = step.state.peer_reports.remove(&node).unwrap_or_default();
+    if *report != PeerReport::default() {
+        step.state.peer_reports.insert(node, report.clone());
+    }
+    if before.is_isolated != report.is_isolated {
+        let why = if report.is_isolated {
+            format!("{name} reaches the other nodes only over `links`, and finds nothing on its `listen` network")
+        } else {
+            step.state.well_since.entry(node).and_modify(|since| *since = step.wall);
+            format!("the `listen` network of {name} works again")
+        };
+        step.record(NewEvent::new("interfaces", why).node(Some(name)));
+    }
+    Ok(if before == *report { Reply::Already } else { Reply::Done })
 }
 
 pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>) -> Result<Reply, Rejected> {

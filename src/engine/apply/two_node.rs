@@ -89,6 +89,7 @@ pub(crate) fn take_over(state: &mut State, PeerOff { me, peer, action, wall, by 
     state.leaving.remove(&me);
     state.fenced.insert(peer, index);
     state.fencing.clear();
+    state.peer_reports.clear();
     // The leader powers the peer on again, so that the packages do not wait for it.
     if action == Some(FenceAction::Reboot) {
         state.fencing.insert(peer, Fencing { ordered: action, since: wall, ..Fencing::default() });

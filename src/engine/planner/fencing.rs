@@ -54,6 +54,9 @@ fn executors(state: &State, seen: &Observations, node: NodeId) -> Vec<NodeId> {
 fn reason(state: &State, node: NodeId, fencing: &Fencing) -> String {
     let name = state.name_of(node);
     let waiting: Vec<&str> = state.waiting_for(node).into_iter().map(PackageName::as_str).collect();
+    if fencing.ordered.is_some() && state.peer_of(node).is_some() && state.fenced.contains_key(&node) {
+        return format!("{name} was powered off in a takeover, and is due to be rebooted");
+    }
     if fencing.ordered.is_some() {
         return format!("an operator requested fencing of {name}");
     }

@@ -19,6 +19,9 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const LAG_STEP_BYTES: u64 = 1 << 20;
 /// Limits the entries for a changing lag or activity, such as the progress of a clone.
 const ACTIVITY_EVERY: Duration = Duration::from_secs(1);
+/// With `links`, a primary that has lost its `listen` network keeps quorum. Dropping its replicas before the nodes have reported
+/// that loss would prevent the switchover.
+const ISOLATION_KNOWN_WITHIN: Duration = Duration::from_secs(4);
 /// Each join of a flapping copy stalls commits, so the pause before it doubles.
 const JOIN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
 
@@ -107,7 +110,7 @@ impl Monitor {
             if group.is_follower(node) {
                 return Some(Change::Drop { node, is_unfit: true, why: "it is now a follower".to_owned() });
             }
-            let why = self.silence(group, node, seen, now).filter(|_| group.can_spare(node));
+            let why = self.silence(group, [me, node], seen, now).filter(|_| group.can_spare(node));
             if let Some(why) = why {
                 return Some(Change::Drop { node, is_unfit: false, why });
             }
@@ -129,14 +132,20 @@ impl Monitor {
     }
 
     /// Why a member is considered lost.
-    fn silence(&mut self, group: Group<'_>, node: NodeId, seen: &Observation, now: VoterTime) -> Option<String> {
+    fn silence(
+        &mut self,
+        group: Group<'_>,
+        [me, node]: [NodeId; 2],
+        seen: &Observation,
+        now: VoterTime,
+    ) -> Option<String> {
         if !group.is_up(node) {
             return Some("its node is down".to_owned());
         }
         if group.state.is_departing(node) {
             return Some("its node is shutting down".to_owned());
         }
-        let id = group.copy(node).id.filter(|_| group.mode == ReplicationMode::Sync)?;
+        let id = group.copy(node).id.filter(|_| group.mode == ReplicationMode::Sync && !group.state.is_isolated(me))?;
         let positions = seen.positions.as_ref()?;
         let follower = positions.followers.get(&id);
         let progress = self.progress.entry(id).or_default();
@@ -149,7 +158,10 @@ impl Monitor {
         let (first, latest) = progress.stalled?;
         let ttl = group.state.cluster.as_ref()?.profile.ttl();
         let what = if follower.is_some() { "has confirmed no writes" } else { "has been disconnected" };
-        (latest.since(first) >= ttl.duration()).then(|| format!("it {what} for {ttl}"))
+        let has_links = group.state.level >= Level::FIFTH && !group.state.nodes.get(&me)?.links.is_empty();
+        let may_be_isolated = has_links && !group.state.is_isolated(node);
+        let limit = ttl.duration() + if may_be_isolated { ISOLATION_KNOWN_WITHIN } else { Duration::ZERO };
+        (latest.since(first) >= limit).then(|| format!("it {what} for {ttl}"))
     }
 
     fn report_progress(

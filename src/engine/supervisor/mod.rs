@@ -165,6 +165,8 @@ pub struct Supervisor {
     can_return: bool,
     /// The every-node resources on this node are down.
     is_local_service_down: bool,
+    /// No other node can take over, so a failed package starts again here instead of being released.
+    is_alone: bool,
     /// The supervised ownership and its resources, if there is one.
     work: Option<Work>,
     /// The start, stop or release in progress.
@@ -174,8 +176,7 @@ pub struct Supervisor {
     early_exit: Option<EarlyExit>,
     /// A start is due but the caller has not allowed it yet.
     held_back: bool,
-    /// The backoff for failed starts of every-node resources, which are retried here because no other node can take
-    /// over.
+    /// The backoff for failed starts that are retried here, because no other node can take over.
     attempts: Restarts,
     reports: Vec<Report>,
 }
@@ -213,6 +214,10 @@ struct Work {
     /// Since when starts have been refused.
     refused_since: Option<VoterTime>,
     released: bool,
+    /// The keeper may have recorded the token as released.
+    has_begun_release: bool,
+    /// See [`Supervisor::set_alone`].
+    is_alone: bool,
     /// The package is in maintenance: resources are monitored, but neither started nor stopped after a failure.
     hands_off: bool,
     /// Health ports and routes stay closed, because the every-node resources are down.
@@ -319,6 +324,7 @@ impl Supervisor {
             self.begin_duty(now);
             let work = self.work.as_mut()?;
             work.withholds_advertisements = self.is_local_service_down && !work.hands_off;
+            work.is_alone = self.is_alone;
             work.enter(self.stage, &mut self.reports);
             if !may_start && work.starts_next(&self.duty, now) {
                 self.held_back = true;
@@ -330,6 +336,21 @@ impl Supervisor {
                 return action;
             }
         }
+    }
+
+    /// Sets whether this node belongs to a pair and has lost its peer, so that no release could be committed.
+    pub(crate) fn set_alone(&mut self, is_alone: bool) {
+        self.is_alone = is_alone;
+    }
+
+    /// Whether all resources are down for good, although the release may not be committed.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.work.as_ref().is_none_or(|work| work.has_begun_release)
+    }
+
+    /// The present state, without a note. None if no resources are supervised.
+    pub(crate) fn current_report(&self) -> Option<Report> {
+        self.work.as_ref().map(|work| work.report(String::new()))
     }
 
     /// Whether a start is due but was deferred by [`Self::next_within`].
@@ -375,7 +396,7 @@ impl Supervisor {
         if self.work.is_some() {
             return;
         }
-        let has_failed = over.as_ref().is_some_and(|work| work.release_outcome.is_some());
+        let failed = over.as_ref().filter(|work| work.release_outcome.is_some()).map(|work| work.token);
         if over.is_some_and(|work| work.is_everywhere()) && matches!(self.duty, Duty::Yield { .. }) {
             self.duty = Duty::None;
         }
@@ -383,7 +404,7 @@ impl Supervisor {
             Duty::Own { token, session, definition, hands_off } => {
                 let mut work = Work::new(*token, *session, definition.as_ref().clone(), Phase::Starting);
                 work.hands_off = *hands_off;
-                if has_failed && work.is_everywhere() {
+                if failed == Some(*token) {
                     work.retry_at = self.attempts.allow(u32::MAX, COUNTED_WITHIN, now).map(|pause| now + pause);
                 } else {
                     self.reports.push(work.report("starting".to_owned()));
@@ -416,6 +437,8 @@ impl Work {
             retry_at: None,
             refused_since: None,
             released: false,
+            has_begun_release: false,
+            is_alone: false,
             hands_off: false,
             withholds_advertisements: false,
             update: Update::default(),

@@ -417,7 +417,7 @@ impl Work {
 
     /// Whether no work remains: the resources are down, and the ownership has also ended in the replicated state.
     pub(super) fn is_over(&self, duty: &Duty) -> bool {
-        if self.is_everywhere() {
+        if self.is_everywhere() || (self.released && !self.has_begun_release) {
             return self.released;
         }
         let current = match duty {
@@ -541,10 +541,13 @@ impl Work {
         if let Some(stop) = self.stop_after(0) {
             return Some(stop);
         }
-        if self.is_everywhere() {
+        let has_failed = matches!(self.release_outcome, Some(ReleaseOutcome::Failed { .. }));
+        let is_retried = self.is_alone && has_failed && !self.has_begun_release;
+        if self.is_everywhere() || (is_retried && matches!(duty, Duty::Own { token, .. } if *token == self.token)) {
             self.released = true;
             return None;
         }
+        self.has_begun_release = true;
         // From here on the keeper refuses this token, so the ownership must end even if the duty changes.
         let outcome = self.release_outcome.get_or_insert(ReleaseOutcome::Stopped).clone();
         Some(Action::Release { token: self.token, session: self.session, outcome })

@@ -167,6 +167,7 @@ impl Bench {
     }
 }
 
+mod alone;
 mod everywhere;
 mod external;
 mod health;

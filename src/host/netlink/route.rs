@@ -8,6 +8,7 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
 };
 use netlink_packet_route::link::{InfoData, InfoVrf, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
 
@@ -156,6 +157,22 @@ impl Route {
         let ask = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let found = self.socket.dump("list addresses", &ask)?;
         Ok(found.iter().filter_map(address_of).collect())
+    }
+
+    /// The addresses in the neighbour table of one link, including those that no longer respond.
+    pub(crate) fn neighbours(&mut self, index: u32) -> Result<Vec<IpAddr>, NetlinkError> {
+        let request = RouteNetlinkMessage::GetNeighbour(NeighbourMessage::default());
+        let address = |attribute: NeighbourAttribute| match attribute {
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(address)) => Some(IpAddr::V4(address)),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(address)) => Some(IpAddr::V6(address)),
+            _ => None,
+        };
+        self.socket.dump_as("list neighbours", &request, |message| match message.value() {
+            Some(RouteNetlinkMessage::NewNeighbour(found)) if found.header.ifindex == index => {
+                found.attributes.into_iter().filter_map(address).collect()
+            }
+            _ => Vec::new(),
+        })
     }
 
     /// Adds a host address (/32 or /128) with pkgctl's mark. Duplicate address detection is off: it takes a second, and

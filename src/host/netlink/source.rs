@@ -19,7 +19,7 @@ use super::route::{PROTOCOL, Route};
 use super::socket::{Protocol, Socket};
 
 pub(crate) const SOURCE_TABLE: u32 = 7421;
-const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
+pub(crate) const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// Directly before the main table, so that the administrator's rules take precedence.
 const PRIORITY: u32 = 32_765;
 /// Maximum number of routes that are copied from the main table.
@@ -58,6 +58,16 @@ impl NextHop {
             }
         }
         interface
+    }
+
+    /// The router, if the route leads through one on this interface.
+    pub(crate) fn gateway_on(&self, index: u32) -> Option<IpAddr> {
+        let gateway = |attribute: &RouteAttribute| match attribute {
+            RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+            RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
+            _ => None,
+        };
+        self.attributes.iter().find_map(gateway).filter(|_| self.attributes.contains(&RouteAttribute::Oif(index)))
     }
 
     #[cfg(test)]

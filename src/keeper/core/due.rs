@@ -1,10 +1,12 @@
 //! Time-driven work: renewals, queries to voters, deadlines and shutdown.
 
+use std::collections::BTreeSet;
+
 use super::Core;
 use super::limits::LEAVE_WAIT;
 use super::own_session::KeeperIdentity;
 use super::ports::{Effect, Now, Settings};
-use crate::engine::{HolderTime, VoterTime};
+use crate::engine::{HolderTime, NodeId, VoterTime};
 use crate::keeper_protocol::FromKeeper;
 use crate::package::Millis;
 
@@ -99,7 +101,7 @@ impl Core {
         if self.leash_deadline().is_some_and(|deadline| deadline <= now.holder) {
             self.holdings.leased.lapse_programs("the node's lease expired", now.holder, &mut self.out);
         }
-        if self.holdings.leased.is_empty() && self.own_session.mark_over() {
+        if self.holdings.leased.is_empty() && !self.resume_after_stall(now) && self.own_session.mark_over() {
             self.agent.retired = None;
             self.report_lease(now);
         }
@@ -113,6 +115,26 @@ impl Core {
         }
         self.own_session.set_ttl(wanted, renew_every, &self.knowledge, now.holder);
         self.own_session.set_own_voter(self.two_node.is_some_and(|(_, on)| on).then_some(identity.node));
+    }
+
+    /// P8. A successor would need the peer, while this session needs only this node's voter.
+    fn resume_after_stall(&mut self, now: Now) -> bool {
+        if !self.own_session.is_ending() {
+            return false;
+        }
+        let is_pair = |(_, members): (_, &BTreeSet<NodeId>)| {
+            members.len() == 2 && self.node().is_some_and(|node| members.contains(&node))
+        };
+        let is_possible = self.two_node.is_some_and(|(_, on)| on)
+            && self.knowledge.newest_set().is_some_and(is_pair)
+            && self.leaving == Leaving::No
+            && self.may_renew(now);
+        let may_resume = |session| is_possible && self.voter.would_renew(session, &self.knowledge);
+        let resumes = self.own_session.resume_after_stall(now.holder, may_resume);
+        if resumes {
+            self.out.note(None, "resuming the lease after a short stall; the packages start again".to_owned());
+        }
+        resumes
     }
 
     /// The cause to report if the lease expires now.

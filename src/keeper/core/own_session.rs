@@ -1,8 +1,8 @@
 //! The lifecycle of this keeper's own session (rules 4, 5 and 8a).
 //!
-//! A session ends when its lease expires, the log terminates it, or a voter reports that the log has. It is never
-//! renewed after that, and its resources are terminated. Only when they are all gone is it reported as over, which
-//! allows the agent to register the session that supersedes it.
+//! A session ends when its lease expires, the log terminates it, or a voter reports that the log has. Its resources are then
+//! terminated. Only when they are all gone is it reported as over, which allows the agent to register the session that
+//! supersedes it. It is never renewed after that. In a pair, it can resume instead of being reported (P8).
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::lease::extension::Extension;
 use crate::engine::lease::knowledge::KnownSession;
 use crate::engine::lease::{Ending, Holder, Knowledge, Message, Rules};
+use crate::engine::two_node::SILENCE_MIN;
 use crate::engine::{HolderTime, LogIndex, NodeId, Nonce, SessionId};
 use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
@@ -22,6 +23,8 @@ pub struct OwnSession {
     ended: SessionId,
     /// The number of late renewals; see [`LATE_DIVISOR`].
     late: u64,
+    /// Set while the ending session has merely lapsed.
+    lapse: Option<Lapse>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -35,6 +38,14 @@ enum Stage {
     Ending(SessionId),
     /// The session's resources are gone.
     Over(SessionId),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Lapse {
+    /// When the last granted renewal was sent.
+    renewed_at: HolderTime,
+    /// [`OwnSession::ended`] before this session.
+    ended_before: SessionId,
 }
 
 /// The identity and settings with which the keeper adopts a session.
@@ -87,7 +98,7 @@ impl OwnSession {
             None if ended == SessionId::NONE => Stage::Before,
             None => Stage::Over(ended),
         };
-        Self { stage, ended, late: 0 }
+        Self { stage, ended, late: 0, lapse: None }
     }
 
     /// The session held, for [`OwnSession::resume`].
@@ -196,9 +207,23 @@ impl OwnSession {
         }
     }
 
+    /// P8: lets [`Self::adopt`] take up the ending session again, if only a short stall has ended it and `may_resume` agrees.
+    /// Returns whether it did.
+    pub(super) fn resume_after_stall(&mut self, now: HolderTime, may_resume: impl FnOnce(SessionId) -> bool) -> bool {
+        let (Stage::Ending(session), Some(lapse)) = (&self.stage, self.lapse.take()) else { return false };
+        let resumes = now.since(lapse.renewed_at) < SILENCE_MIN && may_resume(*session);
+        if resumes {
+            self.ended = lapse.ended_before;
+            self.stage = Stage::Before;
+        }
+        resumes
+    }
+
     /// Ends the current session.
     pub fn end(&mut self) {
         if let Stage::Held(held) = &self.stage {
+            let ended_before = self.ended;
+            self.lapse = held.holder.lapsed_renewal().map(|renewed_at| Lapse { renewed_at, ended_before });
             self.ended = held.holder.session();
             self.stage = Stage::Ending(self.ended);
         }

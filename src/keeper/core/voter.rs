@@ -39,6 +39,12 @@ impl Voter {
         self.promiser.as_ref().is_some_and(|promiser| promiser.ready(knowledge))
     }
 
+    /// Whether this voter would ack a renewal of the session.
+    pub(super) fn would_renew(&self, session: SessionId, knowledge: &Knowledge) -> bool {
+        let is_open = self.promiser.as_ref().is_some_and(|promiser| !promiser.has_agreed(session));
+        is_open && self.is_ready(knowledge) && knowledge.sessions.contains_key(&session)
+    }
+
     pub fn receive(&mut self, from: NodeId, message: &Message, knowledge: &Knowledge, now: VoterTime) -> Vec<Notice> {
         let Some(promiser) = &mut self.promiser else { return Vec::new() };
         let notices = promiser.receive(now, from, message, knowledge);

@@ -17,12 +17,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
+use super::dial::Dialer;
 use super::{BODY_MAX_BYTES, Patience, REFUSAL_MAX_BYTES, reply};
 use crate::engine::NodeId;
 use crate::net::frame::{self, FrameError};
 use crate::net::identity::Bearer;
 use crate::net::removed::{Removed, Told};
-use crate::net::sockets;
 use crate::net::tls::{self, ClientStream, Service};
 use crate::raft::peers::{PeerCall, PeerError};
 
@@ -99,8 +99,7 @@ struct State {
 /// The connection pool for one node and lane.
 #[derive(Debug)]
 pub(super) struct Link {
-    node: NodeId,
-    address: SocketAddr,
+    dialer: Dialer,
     tls: Arc<ClientConfig>,
     patience: Patience,
     removal: RemovalWatch,
@@ -110,19 +109,18 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(
-        node: NodeId,
-        address: SocketAddr,
+        dialer: Dialer,
         tls: Arc<ClientConfig>,
         patience: Patience,
         open_max: usize,
         removal: RemovalWatch,
     ) -> Self {
         let slots = Arc::new(Semaphore::new(open_max));
-        Self { node, address, tls, patience, removal, slots, state: Mutex::default() }
+        Self { dialer, tls, patience, removal, slots, state: Mutex::default() }
     }
 
     pub(super) fn address(&self) -> SocketAddr {
-        self.address
+        self.dialer.address
     }
 
     pub(super) async fn call(
@@ -131,7 +129,7 @@ impl Link {
         body: Vec<u8>,
         within: Duration,
     ) -> Result<Vec<u8>, PeerError> {
-        let (node, address) = (self.node, self.address);
+        let Dialer { node, address, .. } = self.dialer;
         let mut sent = false;
         let work = async {
             let acquired = self.acquire().await;
@@ -158,7 +156,7 @@ impl Link {
         give_up: Duration,
         answer: oneshot::Sender<Result<Vec<u8>, String>>,
     ) {
-        let outcome = timeout(give_up, connection.exchange(call, &body, &self.removal, self.node)).await;
+        let outcome = timeout(give_up, connection.exchange(call, &body, &self.removal, self.dialer.node)).await;
         match outcome {
             Ok(Ok(bytes)) => {
                 self.offer(connection);
@@ -231,18 +229,15 @@ impl Link {
 
     async fn dial(&self) -> Result<ClientStream, String> {
         let Patience { connect, handshake, .. } = self.patience;
-        let slow = |what: &'static str, time: Duration| move |_| format!("no {what} within {time:?}");
-        let stream = timeout(connect, TcpStream::connect(self.address)).await;
-        let stream = stream.map_err(slow("tcp connection", connect))?.map_err(|e| e.to_string())?;
-        sockets::tune(&stream).map_err(|e| e.to_string())?;
-        timeout(handshake, self.greet(stream)).await.map_err(slow("TLS handshake", handshake))?
+        let stream = self.dialer.connect(connect).await.map_err(|e| e.to_string())?;
+        timeout(handshake, self.greet(stream)).await.map_err(|_| format!("no TLS handshake within {handshake:?}"))?
     }
 
     async fn greet(&self, stream: TcpStream) -> Result<ClientStream, String> {
         let mut stream = tls::connect(&self.tls, Service::Peer, stream).await.map_err(|e| e.to_string())?;
         match frame::read(&mut stream, REFUSAL_MAX_BYTES).await {
             Ok((reply::OK, _)) => Ok(stream),
-            Ok((kind, why)) => Err(self.removal.refused(self.node, kind, &why)),
+            Ok((kind, why)) => Err(self.removal.refused(self.dialer.node, kind, &why)),
             Err(e) => Err(e.to_string()),
         }
     }

@@ -3,7 +3,7 @@
 //! On a new connection the server first accepts or refuses the client, so that a refusal is known before any request is
 //! sent. Request frames, whose kind identifies the call, then alternate with reply frames.
 //!
-//! - `link`: the pool of connections to one node.
+//! - `link`: the pool of connections to one node. `dial`: the choice among its addresses.
 //! - `serve`: the server side.
 //!
 //! A node id beyond the applied log is admitted on the CA's signature. A lagging node would otherwise reject a newly
@@ -12,6 +12,8 @@
 //! Connection attempts outlive their callers, because a handshake can take longer than a heartbeat timeout. A TCP
 //! attempt is limited to between 250 and 900 ms, depending on the profile, because the kernel resends a lost SYN only
 //! after a second.
+//!
+//! A member with `links` is also dialled on those, shortly after its first address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,8 +25,10 @@ use super::removed::{Removed, Told};
 use super::tls::{self, Expect, Service};
 use crate::engine::{NodeId, Profile};
 use crate::raft::peers::{PeerCall, PeerError, Peers};
+use dial::{Addresses, Dialer};
 use link::{Link, RemovalWatch};
 
+mod dial;
 mod link;
 mod serve;
 
@@ -106,12 +110,19 @@ struct Inner {
     credentials: Arc<Credentials>,
     patience: Patience,
     told: Arc<Told>,
+    addresses: Arc<Addresses>,
     links: Mutex<BTreeMap<(NodeId, Lane), Arc<Link>>>,
 }
 
 impl TlsPeers {
     pub fn new(credentials: Arc<Credentials>, patience: Patience) -> Self {
-        Self(Arc::new(Inner { credentials, patience, told: Arc::default(), links: Mutex::default() }))
+        Self(Arc::new(Inner {
+            credentials,
+            patience,
+            told: Arc::default(),
+            addresses: Arc::default(),
+            links: Mutex::default(),
+        }))
     }
 
     /// Waits until a member reports that this node was removed. Returns the notification and its sender.
@@ -136,7 +147,8 @@ impl TlsPeers {
         let cluster = self.0.credentials.bearer().cluster;
         let tls = tls::client(&self.0.credentials, Service::Peer, Expect::Node(cluster, to))?;
         let removal = RemovalWatch { me: self.0.credentials.bearer().clone(), told: self.0.told.clone() };
-        let link = Arc::new(Link::new(to, address, tls, self.0.patience, lane.open_max(), removal));
+        let dialer = Dialer { node: to, address, others: self.0.addresses.clone() };
+        let link = Arc::new(Link::new(dialer, tls, self.0.patience, lane.open_max(), removal));
         links.insert((to, lane), link.clone());
         Ok(link)
     }
@@ -157,5 +169,12 @@ impl Peers for TlsPeers {
         }
         let link = self.link(to, address, Lane::of(call)).map_err(|e| unsent(e.to_string()))?;
         link.call(call, body, within).await
+    }
+
+    fn set_addresses(&self, members: BTreeMap<NodeId, Vec<SocketAddr>>) {
+        // Connections from before a member's `links` were known would be slow to notice a failed network.
+        for node in self.0.addresses.replace(members) {
+            self.forget(node);
+        }
     }
 }

@@ -20,6 +20,7 @@ use super::{Home, Node, node_list};
 use crate::cli::args::{Args, FirstBoot, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
+use crate::cli::two_node::warn_if_alone;
 use crate::cli::{report, until_it_votes};
 use crate::config::Places;
 use crate::net::introduction::SharedSecret;
@@ -65,9 +66,10 @@ pub fn stop(args: &Args) -> ExitCode {
     set_running(args, false, async {
         let home = match find_supervisor(args)? {
             Supervisor::Systemd => {
-                // The units move packages only during a system shutdown.
+                // Unlike the units, this shows its progress, and is not limited by their stop timeout.
                 let home = Home::of_system();
                 if UnixStream::connect(home.places.api_socket()).is_ok() {
+                    warn_if_alone(args).await;
                     leave(&home, "", std::future::pending()).await;
                 }
                 return systemctl("stop");
@@ -75,6 +77,7 @@ pub fn stop(args: &Args) -> ExitCode {
             Supervisor::Directory(home) => home,
         };
         if let Some(pid) = serving_pid(&home)? {
+            warn_if_alone(&node_args(&home, VerbArgs::List)).await;
             say(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
         match end(&home, STOP_WITHIN).await? {

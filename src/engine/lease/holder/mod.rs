@@ -147,6 +147,11 @@ impl Holder {
         self.renewed_at.max(extended_at).filter(|_| self.ending.is_none())
     }
 
+    /// When the last granted renewal was sent, unless the session is known to have ended in the log.
+    pub(crate) fn lapsed_renewal(&self) -> Option<HolderTime> {
+        self.renewed_at.filter(|_| self.ending != Some(Ending::Expired))
+    }
+
     /// Requests `ttl` from the next renewal on. The current deadline does not change.
     pub fn ask_for(&mut self, ttl: Millis, renew_every: Duration, now: HolderTime) {
         if ttl < self.ttl {

@@ -94,6 +94,11 @@ impl Promiser {
         knowledge.incarnation_of(self.node, self.nonce).is_some() || !self.rules.hold(Rule::VoterUpFirst)
     }
 
+    /// Whether this voter has agreed to the session's expiry, in an incarnation whose agreements still count.
+    pub(crate) fn has_agreed(&self, session: SessionId) -> bool {
+        self.lines.get(&session).is_some_and(SessionRecord::is_fenced)
+    }
+
     /// Processes a message, and returns the replies and reports.
     pub fn receive(&mut self, now: VoterTime, from: NodeId, message: &Message, knowledge: &Knowledge) -> Vec<Notice> {
         self.follow_log(now, knowledge);

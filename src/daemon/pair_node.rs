@@ -1,0 +1,56 @@
+//! The files through which a node of a pair outlasts a keeper restart and a full disk.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use nix::fcntl::posix_fallocate;
+
+use crate::agent::platform::SessionRecord;
+use crate::blocking;
+use crate::config::Places;
+use crate::host::{boot, keeper_link};
+
+/// The free space with which a store that was full is opened again.
+const ROOM_BYTES: i64 = 16 << 20;
+
+/// It exists only in two-node mode.
+fn session_file(places: &Places) -> PathBuf {
+    places.run_dir().join("session.json")
+}
+
+pub(super) fn record_session(places: &Places, record: Option<SessionRecord>) {
+    let path = session_file(places);
+    let result = match record {
+        Some(record) => boot::write_record(&path, &record),
+        None => fs::remove_file(&path).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) }),
+    };
+    if let Err(error) = result {
+        tracing::warn!("cannot update {}, which a takeover needs after a keeper restart: {error}", path.display());
+    }
+}
+
+pub(super) fn recorded_session(places: &Places) -> Option<SessionRecord> {
+    boot::read_record(&session_file(places))
+}
+
+/// Unlike the free space, an allocation also reveals a quota or a lack of inodes.
+pub(super) async fn has_room(places: &Places) -> bool {
+    let path = places.state_dir().join("room");
+    let allocate = move || {
+        let is_allocated = File::create(&path).is_ok_and(|file| posix_fallocate(&file, 0, ROOM_BYTES).is_ok());
+        let _ = fs::remove_file(&path);
+        is_allocated
+    };
+    blocking::run("free space", allocate).await.unwrap_or_default()
+}
+
+/// Called when the agent exits with an error. On a full disk it cannot start, but each attempt keeps the keeper renewing the lease.
+pub(super) async fn keep_lease_if_full(places: &Places) {
+    if recorded_session(places).is_some() && !has_room(places).await {
+        tracing::warn!(
+            "the state disk is full: this node's packages keep running, but are not monitored until it has room"
+        );
+        keeper_link::report_alive(&places.keeper_socket()).await;
+    }
+}

@@ -1,0 +1,68 @@
+//! Opens a TCP connection to a member, over whichever of its networks works.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::select_ok;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::engine::NodeId;
+use crate::net::sockets;
+
+/// All addresses of each member that has more than one.
+#[derive(Debug, Default)]
+pub(super) struct Addresses(Mutex<BTreeMap<NodeId, Vec<SocketAddr>>>);
+
+impl Addresses {
+    /// Returns the members whose addresses are new.
+    pub(super) fn replace(&self, mut members: BTreeMap<NodeId, Vec<SocketAddr>>) -> Vec<NodeId> {
+        members.retain(|_, addresses| addresses.len() > 1);
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = members.iter().filter(|(node, addresses)| known.get(node) != Some(addresses));
+        let changed = changed.map(|(node, _)| *node).collect();
+        *known = members;
+        changed
+    }
+
+    fn of(&self, node: NodeId) -> Vec<SocketAddr> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned().unwrap_or_default()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Dialer {
+    pub(super) node: NodeId,
+    /// The preferred address.
+    pub(super) address: SocketAddr,
+    pub(super) others: Arc<Addresses>,
+}
+
+impl Dialer {
+    pub(super) async fn connect(&self, within: Duration) -> io::Result<TcpStream> {
+        let connect = async |address, head_start| {
+            if !Duration::is_zero(&head_start) {
+                sleep(head_start).await;
+            }
+            let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no tcp connection within {within:?}"));
+            timeout(within, TcpStream::connect::<SocketAddr>(address)).await.map_err(late)?
+        };
+        let mut attempts = vec![connect(self.address, Duration::ZERO).boxed()];
+        for other in self.others.of(self.node).into_iter().filter(|other| *other != self.address) {
+            attempts.push(connect(other, within / 4).boxed());
+        }
+        let has_alternative = attempts.len() > 1;
+        let (stream, _) = select_ok(attempts).await?;
+        sockets::tune(&stream)?;
+        if has_alternative {
+            // A new connection can use another network, so this one gives up long before a call would.
+            SockRef::from(&stream).set_tcp_user_timeout(Some(within * 2))?;
+        }
+        Ok(stream)
+    }
+}
