@@ -1,6 +1,6 @@
 //! Runs the production agent and consensus on a simulated machine's clock, disk and network.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use openraft::AsyncRuntime;
-use pkgctl::agent::platform::Platform;
+use pkgctl::agent::platform::{Platform, SessionRecord};
 use pkgctl::agent::{Agent, Parts};
 use pkgctl::engine::fence::call::FenceSaid;
 use pkgctl::engine::replication::Observation;
@@ -19,6 +19,7 @@ use pkgctl::raft::{Consensus, DiskTime, Identity, Options, PeerCall, PeerError, 
 use pkgctl::resource::replica::Request;
 use pkgctl::resource::{Credentials, Trouble};
 
+use crate::disk::DiskFault;
 use crate::link;
 use crate::machine::Machine;
 use crate::pair::device;
@@ -31,6 +32,8 @@ use test_support::Random;
 
 /// The production agent on the simulated platform.
 pub type SimAgent = Agent<SimPlatform>;
+
+const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 254));
 
 /// The length of the intervals in which a machine's health checks all pass or all fail.
 const HEALTH_INTERVAL_NS: u64 = 700_000_000;
@@ -95,6 +98,26 @@ impl Platform for SimPlatform {
         device::probe(&self.world, &self.machine, host).await
     }
 
+    async fn neighbours(&self, _own: IpAddr) -> Vec<IpAddr> {
+        vec![GATEWAY]
+    }
+
+    async fn ping(&self, address: IpAddr) -> bool {
+        address == GATEWAY && !self.machine.is_unplugged()
+    }
+
+    fn record_session(&self, record: Option<SessionRecord>) {
+        self.machine.record_session(record);
+    }
+
+    fn recorded_session(&self) -> Option<SessionRecord> {
+        self.machine.recorded_session()
+    }
+
+    async fn has_room(&self) -> bool {
+        self.machine.disk.trouble() != DiskFault::Full
+    }
+
     fn turned(&self, _status: &str) {}
 
     fn log_line(&self, package: &PackageName, line: &str) {
@@ -109,7 +132,7 @@ pub enum ExitReason {
     Refused(String),
     /// Opening the store failed with an I/O error. The start is retried.
     NoDisk(String),
-    /// A takeover has stopped Raft, so the agent must restart.
+    /// A takeover has stopped Raft, or a pair's disk has room again, so the agent must restart.
     Takeover,
     /// The agent stopped itself after a fatal error.
     Retired {

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pkgctl::agent::platform::SessionRecord;
 use pkgctl::engine::replication::CopyId;
 use pkgctl::engine::{HolderTime, NodeId, WallMillis};
 use pkgctl::keeper::core::Now;
@@ -62,6 +63,10 @@ struct Running {
     wall_offset_ms: i64,
     /// The copies of the replicated resource that were wiped here.
     wiped: Vec<CopyId>,
+    /// The agent's record of its session. A power loss erases it.
+    session: Option<SessionRecord>,
+    /// The machine has lost its `listen` network, and reaches the others over `links`.
+    is_unplugged: bool,
 }
 
 /// The wall clock at the beginning of every run, in milliseconds.
@@ -91,6 +96,22 @@ impl Machine {
 
     fn running(&self) -> MutexGuard<'_, Running> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn record_session(&self, record: Option<SessionRecord>) {
+        self.running().session = record;
+    }
+
+    pub fn recorded_session(&self) -> Option<SessionRecord> {
+        self.running().session
+    }
+
+    pub fn set_unplugged(&self, is_unplugged: bool) {
+        self.running().is_unplugged = is_unplugged;
+    }
+
+    pub fn is_unplugged(&self) -> bool {
+        self.running().is_unplugged
     }
 
     pub fn kernel(&self) -> MutexGuard<'_, Kernel> {

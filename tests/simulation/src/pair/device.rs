@@ -15,16 +15,22 @@ use crate::world::{World, sleep, spawn};
 /// The production timeout of a ping.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of the fence devices. They have their own network, which partitions do not affect.
+/// The state of the fence devices. They have their own network, which only `set_unreachable` affects.
 pub struct Devices {
     is_unreliable: AtomicBool,
+    is_unreachable: AtomicBool,
     in_flight: AtomicUsize,
     probe_timeouts: (async_channel::Sender<()>, async_channel::Receiver<()>),
 }
 
 impl Default for Devices {
     fn default() -> Self {
-        Self { is_unreliable: false.into(), in_flight: 0.into(), probe_timeouts: async_channel::bounded(1) }
+        Self {
+            is_unreliable: false.into(),
+            is_unreachable: false.into(),
+            in_flight: 0.into(),
+            probe_timeouts: async_channel::bounded(1),
+        }
     }
 }
 
@@ -32,6 +38,11 @@ impl Devices {
     /// An unreliable device is sometimes slow, late or failing, but never reports a false status.
     pub(super) fn set_unreliable(&self, is_unreliable: bool) {
         self.is_unreliable.store(is_unreliable, Ordering::Relaxed);
+    }
+
+    /// Fence agents keep trying to connect to an unreachable device.
+    pub(super) fn set_unreachable(&self, is_unreachable: bool) {
+        self.is_unreachable.store(is_unreachable, Ordering::Relaxed);
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -61,6 +72,14 @@ pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> Fen
     let target = world.machines().iter().find(|machine| machine.name.as_str() == option("nodename="));
     let Some(target) = target.cloned() else { return FenceSaid::Absent };
     let action = option("action=").to_owned();
+    let connected = async {
+        while world.devices.is_unreachable.load(Ordering::Relaxed) {
+            HostRt::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    if HostRt::timeout(within, connected).await.is_err() {
+        return FenceSaid::Failed { why: "cannot connect".to_owned() };
+    }
     let mut request_delay = world.pause(20_000, 600_000);
     let mut response_delay = world.pause(1_000, 100_000);
     if world.devices.is_unreliable.load(Ordering::Relaxed) {

@@ -38,10 +38,19 @@ pub enum Episode {
     /// A partition after the mode was turned off.
     ModeOff,
     Storm,
+    /// The standby is off. The owner's agent restarts, the owner stalls, and then its keeper restarts.
+    OwnerAlone,
+    FullDisk,
+    /// One node, or both, lose the first of two networks.
+    CablePulled,
+    /// A partition that also cuts off the fence devices.
+    SwitchReboot,
+    /// The owner stalls while the standby is drained.
+    DrainedStandby,
 }
 
 impl Episode {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 16] = [
         Self::StandbyLoss,
         Self::OwnerLoss,
         Self::Reboot,
@@ -53,14 +62,19 @@ impl Episode {
         Self::Freeze,
         Self::ModeOff,
         Self::Storm,
+        Self::OwnerAlone,
+        Self::FullDisk,
+        Self::CablePulled,
+        Self::SwitchReboot,
+        Self::DrainedStandby,
     ];
 }
 
 /// The roles and settings of one episode.
 #[derive(Clone, Copy)]
-struct Setting<'a> {
-    victim: &'a Arc<Machine>,
-    survivor: &'a Arc<Machine>,
+pub(super) struct Setting<'a> {
+    pub victim: &'a Arc<Machine>,
+    pub survivor: &'a Arc<Machine>,
     is_automatic: bool,
     action: FenceAction,
     /// The applied index before the failure.
@@ -103,6 +117,11 @@ impl<'a> Pair<'a> {
             Episode::InterruptedTakeover => self.interrupted_takeover(setting).await?,
             Episode::LossOfBoth => self.boots_outdated(setting.victim).await?,
             Episode::ModeOff => self.mode_off(setting).await?,
+            Episode::OwnerAlone => self.owner_alone(setting).await?,
+            Episode::FullDisk => self.full_disk(setting).await?,
+            Episode::CablePulled => self.cable_pulled(setting).await?,
+            Episode::SwitchReboot => self.switch_reboot(setting).await?,
+            Episode::DrainedStandby => self.drained_standby(setting).await?,
             Episode::MutualFencing => {
                 world.devices.set_unreliable(self.chance.chance(600));
                 isolate(world, setting.victim.index, Direction::Both);
@@ -130,17 +149,19 @@ impl<'a> Pair<'a> {
         let action = if self.chance.chance(300) { FenceAction::Reboot } else { FenceAction::Off };
         let head_start = Millis(self.chance.between(3_000, 10_000));
         let fence_delay = match episode {
-            Episode::ConfirmedPartition => None,
+            Episode::ConfirmedPartition | Episode::OwnerAlone | Episode::FullDisk => None,
             Episode::MutualFencing => Some(Millis(0)),
-            Episode::FencedPartition | Episode::Freeze => Some(head_start),
+            Episode::FencedPartition | Episode::Freeze | Episode::SwitchReboot | Episode::DrainedStandby => {
+                Some(head_start)
+            }
             _ => self.chance.chance(600).then_some(head_start),
         };
         self.set_devices(action).await?;
         self.set_mode(true, fence_delay).await?;
         let owner = self.world.acts.now(now()).values().next().ok_or("no package runs")?.machine;
         let at = match episode {
-            Episode::OwnerLoss | Episode::ConfirmedPartition => owner,
-            Episode::StandbyLoss => 1 - owner,
+            Episode::OwnerLoss | Episode::ConfirmedPartition | Episode::CablePulled | Episode::DrainedStandby => owner,
+            Episode::StandbyLoss | Episode::OwnerAlone => 1 - owner,
             _ => self.chance.index(MEMBERS),
         };
         let victim = &self.members()[at];
@@ -278,7 +299,7 @@ impl<'a> Pair<'a> {
         }
     }
 
-    async fn takes_over(&mut self, setting: Setting<'a>) -> Result<(), String> {
+    pub(super) async fn takes_over(&mut self, setting: Setting<'a>) -> Result<(), String> {
         alongside(wait_for("a takeover", || setting.has_taken_over()), setting.keep_confirming(self.world)).await?;
         if setting.is_automatic {
             self.counts.automatic_takeovers += 1;

@@ -2,12 +2,14 @@
 //! third node joins. The comments cite the rules of docs/internals/two-nodes.md.
 //!
 //! - `episode`: the failures, and what must hold during each.
+//! - `everyday`: the episodes that must need no takeover.
 //! - `storm`: overlapping random faults.
 //! - `operator`: actions on one node.
 //! - [`device`]: the fence devices.
 
 pub mod device;
 mod episode;
+mod everyday;
 mod operator;
 mod storm;
 
