@@ -343,7 +343,7 @@ impl Supervisor {
         self.is_alone = is_alone;
     }
 
-    /// Whether all resources are down for good, although the release may not be committed.
+    /// Whether all resources are down permanently, although the release may not be committed.
     pub(crate) fn has_stopped(&self) -> bool {
         self.work.as_ref().is_none_or(|work| work.has_begun_release)
     }
