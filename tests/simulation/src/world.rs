@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -63,6 +64,7 @@ pub struct World {
     fault_rates: Mutex<FaultRates>,
     machines: OnceLock<Vec<Arc<Machine>>>,
     broken: Mutex<Option<String>>,
+    allows_split_brain: AtomicBool,
     /// The directory of the machines' files. Its name is random, so it is removed from the trace.
     scratch: String,
 }
@@ -104,6 +106,7 @@ impl World {
             fault_rates: Mutex::default(),
             machines: OnceLock::new(),
             broken: Mutex::default(),
+            allows_split_brain: false.into(),
             scratch: scratch.display().to_string(),
         }
     }
@@ -189,9 +192,20 @@ impl World {
         broken.get_or_insert_with(|| format!("at {:.3} ms: {what}", now() as f64 / 1e6));
     }
 
+    /// Ends the checks of I1, I2 and I6, which false confirmations are expected to violate.
+    pub fn allow_split_brain(&self) {
+        self.failure();
+        self.allows_split_brain.store(true, Ordering::Relaxed);
+    }
+
+    pub fn allows_split_brain(&self) -> bool {
+        self.allows_split_brain.load(Ordering::Relaxed)
+    }
+
     /// The first violation, including those of I1 and I2.
     pub fn failure(&self) -> Option<String> {
         if self.broken.lock().unwrap_or_else(PoisonError::into_inner).is_none()
+            && !self.allows_split_brain()
             && let Err(what) = self.acts.check(now())
         {
             self.broken(what);

@@ -16,7 +16,7 @@ const KEPT: usize = 256;
 /// Periodically samples and checks every node's state until the run ends.
 pub async fn watch(world: Arc<World>) {
     let mut seen = Seen::default();
-    loop {
+    while !world.allows_split_brain() {
         sleep(EVERY).await;
         for machine in world.machines() {
             let Some(agent) = machine.agent().and_then(|life| life.agent()) else { continue };

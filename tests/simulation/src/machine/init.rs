@@ -22,7 +22,7 @@ pub async fn run(world: Arc<World>, machine: Arc<Machine>, boot: u64) {
     sleep(world.pause(50_000, 1_500_000)).await;
     while mine() {
         let frozen = machine.running().frozen;
-        if !frozen {
+        if !frozen && !machine.running().units_stopped {
             keep_keeper(&world, &machine).await;
             if !mine() {
                 return;

@@ -57,6 +57,8 @@ struct Running {
     configured: Option<Box<Configuration>>,
     /// The agent stays down until the disk is repaired.
     out_of_order: bool,
+    /// An operator has stopped the units, so the service manager restarts nothing.
+    units_stopped: bool,
     /// The agent cannot reconnect to its keeper.
     link_held: bool,
     disk_latency: Duration,
@@ -104,6 +106,10 @@ impl Machine {
 
     pub fn recorded_session(&self) -> Option<SessionRecord> {
         self.running().session
+    }
+
+    pub fn set_units_stopped(&self, are_stopped: bool) {
+        self.running().units_stopped = are_stopped;
     }
 
     pub fn set_unplugged(&self, is_unplugged: bool) {

@@ -47,10 +47,12 @@ pub enum Episode {
     SwitchReboot,
     /// The owner stalls while the standby is drained.
     DrainedStandby,
+    /// `systemctl stop` of both units, on a machine that keeps running.
+    UnitsStopped,
 }
 
 impl Episode {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::StandbyLoss,
         Self::OwnerLoss,
         Self::Reboot,
@@ -67,6 +69,7 @@ impl Episode {
         Self::CablePulled,
         Self::SwitchReboot,
         Self::DrainedStandby,
+        Self::UnitsStopped,
     ];
 }
 
@@ -122,6 +125,7 @@ impl<'a> Pair<'a> {
             Episode::CablePulled => self.cable_pulled(setting).await?,
             Episode::SwitchReboot => self.switch_reboot(setting).await?,
             Episode::DrainedStandby => self.drained_standby(setting).await?,
+            Episode::UnitsStopped => self.units_stopped(setting).await?,
             Episode::MutualFencing => {
                 world.devices.set_unreliable(self.chance.chance(600));
                 isolate(world, setting.victim.index, Direction::Both);
@@ -310,7 +314,7 @@ impl<'a> Pair<'a> {
     }
 
     /// Waits until the node accepts a change, every package runs, and the database acknowledges a write.
-    async fn serves(&mut self, machine: &Machine) -> Result<(), String> {
+    pub(super) async fn serves(&mut self, machine: &Machine) -> Result<(), String> {
         let world = self.world;
         let begun = now();
         self.marker = loop {

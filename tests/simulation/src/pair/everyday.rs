@@ -57,6 +57,19 @@ impl<'a> Pair<'a> {
         self.takes_over(setting).await
     }
 
+    pub(super) async fn units_stopped(&mut self, setting: Setting<'a>) -> Result<(), String> {
+        let world = self.world;
+        let idle = Idle::on(world, setting.survivor.index);
+        let is_keeper_first = self.chance.chance(500);
+        operator::stop_units(world, setting.victim, is_keeper_first).await?;
+        self.serves(setting.survivor).await?;
+        sleep(LONG).await;
+        self.all_have_power("it had handed over")?;
+        self.counts.demotions += 1;
+        setting.victim.set_units_stopped(false);
+        idle.check(world, "the peer's units were stopped")
+    }
+
     pub(super) async fn full_disk(&self, setting: Setting<'a>) -> Result<(), String> {
         let idle = Idle::now(self.world);
         setting.victim.disk.set_trouble(DiskFault::Full);

@@ -1,8 +1,9 @@
 //! Two-node mode: a pair goes through every kind of failure in random order, and must recover fully from each. Finally a
-//! third node joins. The comments cite the rules of docs/internals/two-nodes.md.
+//! third node joins, or both nodes take over. The comments cite the rules of docs/internals/two-nodes.md.
 //!
 //! - `episode`: the failures, and what must hold during each.
 //! - `everyday`: the episodes that must need no takeover.
+//! - `split_brain`: two false confirmations.
 //! - `storm`: overlapping random faults.
 //! - `operator`: actions on one node.
 //! - [`device`]: the fence devices.
@@ -11,6 +12,7 @@ pub mod device;
 mod episode;
 mod everyday;
 mod operator;
+mod split_brain;
 mod storm;
 
 use std::collections::BTreeMap;
@@ -50,6 +52,7 @@ pub struct Counts {
     pub automatic_takeovers: usize,
     pub confirmed_takeovers: usize,
     pub demotions: usize,
+    pub split_brains: usize,
 }
 
 /// What the pair runs.
@@ -93,8 +96,13 @@ pub async fn play(
         pair.recover().await.map_err(|why| format!("after {episode:?}: {why}"))?;
         pair.counts.episodes += 1;
     }
-    pair.add_third_node().await?;
-    clients::check_definitions(world, history).await?;
+    if pair.database.is_none() && pair.chance.chance(500) {
+        clients::check_definitions(world, history).await?;
+        pair.split_brain().await?;
+    } else {
+        pair.add_third_node().await?;
+        clients::check_definitions(world, history).await?;
+    }
     // A running controller would keep the world in memory.
     world.machines().iter().for_each(|machine| machine.power_off(world));
     sleep(3 * POLL).await;

@@ -5,12 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pkgctl::api::backend::{Backend, BackendError};
+use pkgctl::engine::state::PackageEntry;
 use pkgctl::engine::{Command, LogIndex, Reply, State};
 
+use super::wait_for;
 use crate::check::live::WITHIN;
 use crate::machine::Machine;
-use crate::members::REQUEST;
+use crate::members::{self, REQUEST};
 use crate::setup::{REGISTERS, register};
+use crate::storm::fault;
 use crate::world::{World, now, sleep};
 
 /// The applied state, if the agent is running.
@@ -52,9 +55,36 @@ pub async fn shut_down(world: &World, machine: &Arc<Machine>) -> bool {
     keeper.ended.load(Ordering::Relaxed)
 }
 
+/// `systemctl stop` of both units. The agent's stop command runs `node leave`, and waits until the node has given up its vote.
+pub async fn stop_units(world: &Arc<World>, machine: &Arc<Machine>, is_keeper_first: bool) -> Result<(), String> {
+    world.log(format_args!("{} stops its units, the keeper first: {is_keeper_first}", machine.name));
+    let keeper = machine.keeper().ok_or("no keeper runs")?;
+    let node = machine.node().ok_or("the machine is not a member")?;
+    let session = state_of(machine).and_then(|state| state.session_of(node)).ok_or("the node has no session")?;
+    machine.set_units_stopped(true);
+    if is_keeper_first {
+        machine.terminate_keeper();
+        sleep(world.pause(0, 200_000)).await;
+    }
+    let leave = Command::SayEnding { session, ends: true, stops: true };
+    if members::submit(world, leave.clone(), "operator").await.is_none() {
+        members::submit(world, leave, "operator").await;
+    }
+    let votes = |state: &State| state.lease_sets.values().chain([&state.raft_voters]).any(|set| set.contains(&node));
+    let has_left = || state_of(machine).is_some_and(|state| !votes(&state));
+    wait_for("the node to give up its vote", has_left).await?;
+    fault::upgrade(world, machine).await;
+    machine.terminate_keeper();
+    wait_for("the keeper to exit", || keeper.ended.load(Ordering::Relaxed)).await
+}
+
 /// The revision of the register that [`write_marker`] updates. No other client uses it.
 pub fn marker(state: &State) -> Option<LogIndex> {
-    state.packages.get(&register(REGISTERS, 0).name).map(|entry| entry.revision)
+    marker_entry(state).map(|entry| entry.revision)
+}
+
+pub fn marker_entry(state: &State) -> Option<&PackageEntry> {
+    state.packages.get(&register(REGISTERS, 0).name)
 }
 
 /// Writes through this node. Returns the revision if the write is acknowledged.

@@ -77,6 +77,7 @@ fn the_reported_tolerance_holds_during_membership_changes() {
 
 #[test]
 fn a_pair_in_two_node_mode_survives_every_kind_of_failure() {
+    let mut split_brains = 0;
     for (seed, replicated) in [(0, false), (1, false), (2, true)] {
         let options = Options { pair: true, replicated, ..Options::default() };
         let outcome = run(seed, options);
@@ -84,7 +85,9 @@ fn a_pair_in_two_node_mode_survives_every_kind_of_failure() {
         let pair = outcome.pair;
         let counts = [pair.automatic_takeovers, pair.confirmed_takeovers, pair.demotions, outcome.answered];
         assert!(!counts.contains(&0), "seed {seed} left something untested: {outcome:?}");
+        split_brains += pair.split_brains;
     }
+    assert_eq!(split_brains, 1, "one seed ends with two false confirmations, and the others with a third node");
 }
 
 #[test]
