@@ -1,108 +1,60 @@
 //! The node agent: an event loop that connects Raft, the keeper, the planner and the package supervisors.
 //!
-//! - [`platform`]: the agent's interface to the operating system.
-//! - `event_loop`: the main loop. `self_report` reports the keeper's state, `runner` drives supervisors, and `leading` does the
-//!   leader's work.
-//! - `parts`: which supervisors this node needs and their desired state. `everywhere`: status of resources that run on every node.
-//! - `isolation`: detects nodes that are cut off from Raft while their keeper is still reachable.
-//! - `reverted`: readmits followers that have lost acknowledged log entries.
-//! - `handovers`: tracks packages that other nodes release gracefully.
-//! - `keeper_configuration`: the cluster configuration sent to the keeper. `ops`: keeper requests and their responses.
-//! - `in_flight`: limits operations in progress to one per key.
-//! - `leadership`: step-downs and elections requested by an operator. `stalled_change`: why a cluster change is pending.
-//! - `versions`: each member's pkgctl version. `session_tracker`: which nodes are ready to start packages.
-//! - `link_debounce`: debounces network interface status.
-//! - `check`: health checks. `examine`: checks a package's prerequisites on its nodes. `tuning`: latency measurements.
-//! - `containment`: inspections of running resources. `lifecycle`: starts and stops, with cleanup outside the leash.
-//! - `replica`: starts and stops replicated resources. `replication`: keeps their in-sync sets current.
-//! - `hooks`: commands for changes of this node's role in a package. `hook_runs`: their execution and results.
-//! - `interrupt`: ends probes and host checks before a stop.
-//! - `readiness`: periodic checks that this node could start its packages.
-//! - `devices`: waits for devices that appear late at boot. `units`: binds systemd services to their leases in advance.
-//! - `secrets`: values from files in the environment of commands. `log`: package logs with secrets masked.
-//! - `rollout`: reports the stages of updates and restarts. `processes`: `reload` and `exec`.
-//! - `diagnostics`: each node's report for `pkgctl doctor`.
-//! - `fencing`: runs fence agents on this node or on other members. `power_status`: tests their answers.
-//! - `two_node`: watches the peer in two-node mode. `auto_fence`: fences it. `takeover`: continues without it. `alone`: supervises
-//!   packages until then.
-//! - `peer_report`: decides which node has lost the `listen` network.
-//! - [`ask`]: requests between agents. `view`: state published by the loop. `backend`: the API backend.
+//! `event_loop` routes events to five components, each with private state:
+//!
+//! - `keeper`: the connection to the keeper, and its view of leases and sessions.
+//! - `packages`: the supervisors of this node's packages.
+//! - `node`: this node's reports about itself.
+//! - `pair`: two-node mode.
+//! - `leader`: the leader's duties.
+//!
+//! They share `context`, `schedule` and `tasks`, and publish a `view`. The rest of the agent runs outside the loop:
+//!
+//! - `operations`: starts, stops and checks of resources. `fencing`: fence agents.
+//! - `requests`: answers to the API and to other agents. [`ask`]: the messages between agents.
+//! - [`platform`]: the interface to the operating system.
 
 pub mod ask;
 mod compat;
 pub mod platform;
 
-mod alone;
-mod auto_fence;
-mod backend;
-mod check;
-mod containment;
-mod devices;
-mod diagnostics;
+mod context;
 mod event_loop;
-mod everywhere;
-mod examine;
-mod fence_probes;
 mod fencing;
-mod handovers;
-mod hook_runs;
-mod hooks;
-mod in_flight;
-mod infrastructure;
-mod interrupt;
-mod isolation;
-mod keep_running;
-mod keeper_configuration;
-mod leadership;
-mod leading;
-mod lifecycle;
-mod link_debounce;
-mod log;
-mod ops;
-mod owed_stops;
-mod parts;
-mod peer_report;
-mod ping;
-mod power_status;
-mod probes;
-mod processes;
-mod readiness;
-mod replica;
-mod replication;
-mod reverted;
-mod rollout;
-mod runner;
-mod secrets;
-mod self_report;
-mod session_tracker;
-mod sole_voter;
-mod stalled_change;
-mod steering;
-mod takeover;
-mod tuning;
-mod two_node;
-mod unit_events;
-mod units;
-mod versions;
+mod keeper;
+mod leader;
+mod node;
+mod operations;
+mod packages;
+mod pair;
+mod requests;
+mod schedule;
+mod tasks;
 mod view;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, Instant};
 
 use self::ask::{AgentRequest, AgentResponse};
-use self::event_loop::{AgentEvent, EventLoop};
+use self::context::Context;
+use self::event_loop::{Event, EventLoop};
 use self::fencing::Fencer;
-use self::ops::{KeeperHost, Ops};
+use self::keeper::KeeperConnection;
+use self::leader::{Leader, MemberVersions};
+use self::node::NodeReports;
+use self::operations::{KeeperHost, Ops};
+use self::packages::LocalPackages;
+use self::pair::{Pair, Takeover};
 use self::platform::Platform;
-use self::takeover::Takeover;
-use self::versions::MemberVersions;
+use self::tasks::Tasks;
 use self::view::LocalView;
 use crate::engine::lease::Rules;
 use crate::engine::level::ProgramVersion;
 use crate::engine::{NodeId, WallMillis, codec};
-use crate::keeper_protocol::link::KeeperLink;
+use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
 use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 use crate::package::NodeName;
 use crate::raft::{Consensus, Failure};
@@ -165,51 +117,33 @@ impl<P: Platform> Clone for Agent<P> {
 impl<P: Platform> Agent<P> {
     /// Starts the event loop and returns a handle to it.
     pub fn start(parts: Parts<P>) -> Self {
+        let Parts { me, name, address, http, platform, peers, consensus, keeper, rules } = parts;
         let view = LocalView::default();
+        let programs = MemberVersions::default();
+        let tasks = Tasks::default();
         let keeper_host =
-            KeeperHost { platform: parts.platform.clone(), ops: Ops::default(), keeper: parts.keeper.to.clone() };
-        let fencer = Fencer {
-            me: parts.me,
-            platform: parts.platform.clone(),
-            peers: parts.peers.clone(),
-            consensus: parts.consensus.clone(),
-        };
-        let agent = Self {
-            me: parts.me,
-            name: parts.name.clone(),
-            address: parts.address,
-            consensus: parts.consensus.clone(),
-            platform: parts.platform.clone(),
+            KeeperHost { platform: platform.clone(), ops: Ops::default(), keeper: keeper.to, tasks: tasks.clone() };
+        let fencer = Fencer { me, platform: platform.clone(), peers: peers.clone(), consensus: consensus.clone() };
+        let takeover = Takeover::new(fencer.clone(), view.clone(), tasks.clone());
+        let (sender, events) = async_channel::unbounded();
+        let cx = Arc::new(Context::new(fencer.clone(), keeper_host.clone(), sender));
+        forward_events(&cx, keeper.from);
+        let event_loop = EventLoop {
             view: view.clone(),
-            keeper_host: keeper_host.clone(),
-            takeover: Takeover::new(fencer.clone(), view),
-            fencer,
-            peers: parts.peers.clone(),
-            programs: MemberVersions::default(),
+            keeper: KeeperConnection::new(cx.clone()),
+            node: NodeReports::new(cx.clone(), http),
+            packages: LocalPackages::new(cx.clone()),
+            pair: Pair::new(cx.clone(), takeover.clone()),
+            leader: Leader::new(cx.clone(), rules, programs.clone()),
+            cx,
         };
-        let from_keeper = parts.keeper.from.clone();
-        let mut changes = parts.consensus.changes();
-        let mut progress = parts.consensus.leadership();
-        let event_loop = EventLoop::new(parts, keeper_host, agent.takeover.clone(), agent.programs.clone());
-        let to_loop = event_loop.to_self.clone();
-        pump::<P, _>(from_keeper, to_loop.clone(), AgentEvent::Keeper);
-        let to_follow = to_loop.clone();
-        spawn::<P>(async move {
-            while let Some(step) = changes.next().await {
-                if to_follow.send(AgentEvent::Changed(step)).await.is_err() {
-                    return;
-                }
-            }
-        });
-        spawn::<P>(async move {
-            while progress.changed().await {
-                if to_loop.send(AgentEvent::Raft).await.is_err() {
-                    return;
-                }
-            }
-        });
-        spawn::<P>(event_loop.run());
-        agent
+        tasks.spawn::<P::Rt>("event loop", event_loop.run(events));
+        Self { me, name, address, consensus, platform, view, keeper_host, fencer, takeover, peers, programs }
+    }
+
+    /// Waits until a task has failed without which the agent cannot work, and returns its name.
+    pub(crate) async fn task_failed(&self) -> &'static str {
+        self.keeper_host.tasks.failed().await
     }
 
     /// This node's wall clock.
@@ -294,22 +228,25 @@ impl<P: Platform> Agent<P> {
     }
 }
 
-/// Spawns a detached task, which reports its result as an event or ends with the agent.
-fn spawn<P: Platform>(task: impl Future<Output = ()> + Send + 'static) {
-    drop(P::Rt::spawn(task));
-}
-
-/// Forwards a channel's items to the event loop.
-fn pump<P: Platform, T: Send + 'static>(
-    from: async_channel::Receiver<T>,
-    to: async_channel::Sender<AgentEvent>,
-    wrap: fn(T) -> AgentEvent,
-) {
-    spawn::<P>(async move {
-        while let Ok(item) = from.recv().await {
-            if to.send(wrap(item)).await.is_err() {
-                return;
-            }
+/// Forwards the events of the keeper and of Raft to the loop.
+fn forward_events<P: Platform>(cx: &Arc<Context<P>>, from_keeper: async_channel::Receiver<KeeperEvent>) {
+    const KEEPER_LINK: &str = "keeper connection";
+    cx.spawn(KEEPER_LINK, |cx| async move {
+        while let Ok(event) = from_keeper.recv().await {
+            cx.send(Event::Keeper(event));
+        }
+        cx.keeper_host.tasks.report_failure(KEEPER_LINK);
+    });
+    let mut changes = cx.consensus.changes();
+    cx.spawn("log subscription", |cx| async move {
+        while let Some(step) = changes.next().await {
+            cx.send(Event::Applied(step));
+        }
+    });
+    let mut leadership = cx.consensus.leadership();
+    cx.spawn("leadership watch", |cx| async move {
+        while leadership.changed().await {
+            cx.send(Event::Raft);
         }
     });
 }

@@ -27,6 +27,17 @@ use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 #[doc(hidden)]
 pub type SessionRecord = (ClusterId, NodeId, SessionId);
 
+/// Whether the event loop checks after each pass that it has missed no package. Only the simulation does.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Audit {
+    Off,
+    On,
+    /// Also plants a bug for the check to find.
+    WithoutRelatedPackages,
+}
+
 /// The host services that an agent uses. The default methods are stubs for platforms without real disks or processes.
 pub trait Platform: Clone + Send + Sync + 'static {
     /// The executor.
@@ -334,6 +345,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// Events since the given time from the on-disk history, which reaches further back than the ledger. Oldest first.
     fn history(&self, _since: WallMillis) -> impl Future<Output = Vec<Event>> + Send {
         async { Vec::new() }
+    }
+
+    #[doc(hidden)]
+    fn audit(&self) -> Audit {
+        Audit::Off
     }
 
     /// Reports that the event loop is alive, with a one-line status.

@@ -29,6 +29,12 @@ impl LocalApi {
         Ok(Self { active_router, serving: tokio::spawn(serve_unix(socket, router)) })
     }
 
+    /// Waits until the listener has crashed, and returns its name.
+    pub(super) async fn failed(&mut self) -> &'static str {
+        let _ = (&mut self.serving).await;
+        "local API listener"
+    }
+
     /// Replaces the router. Requests in progress finish on the old one.
     pub(super) fn set_router(&self, router: Router) {
         *self.active_router.write().unwrap_or_else(PoisonError::into_inner) = router;

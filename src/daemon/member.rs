@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use futures::FutureExt;
+use futures::future::select_all;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 
 use super::admission::Admission;
@@ -19,6 +20,7 @@ use super::metrics::TimedDisk;
 use super::platform::HostPlatform;
 use super::shared_port;
 use super::standalone::{self, Local, RestartReason};
+use super::tasks::Tasks;
 use super::timing::Timing;
 use super::{DiskFailed, Ended, Start, logs, notify, plain, removal, timing, witness};
 use crate::agent::{Agent, Parts};
@@ -26,6 +28,7 @@ use crate::api::figures::Figures;
 use crate::api::routes::{local_routes, routes};
 use crate::config::Config;
 use crate::config::notify::Target;
+use crate::engine::connections::List;
 use crate::engine::lease::Rules;
 use crate::engine::state::Node;
 use crate::host::keeper_link::{self, KeeperStart};
@@ -52,7 +55,7 @@ const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs as a member until SIGTERM, SIGINT, a change of membership or timing, or a fatal error.
-pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: LocalApi) -> Result<Ended> {
+pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_api: LocalApi) -> Result<Ended> {
     let Subject::Node(me) = credentials.bearer().subject.clone() else {
         bail!(
             "the certificate in {} is a client certificate, not a node certificate",
@@ -123,29 +126,23 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         None => Listener::bind(start.listen)?,
     };
     let (inbox, received) = Inbox::new();
-    let tracking = tokio::spawn(connections::track(agent.clone(), peers_too.clone(), received));
     let services = PortServices {
         admits: admits(&agent),
         peers: Arc::new(Calls { agent: agent.clone(), connections: inbox }),
         join: Arc::new(Admission { agent: agent.clone(), address: start.listen, secret: start.places.secret_file() }),
         router,
     };
-    let mut ports = vec![listener.serve(ServerTls::new(&credentials)?, services.clone())];
+    let mut tasks = Tasks::new(agent.platform.warnings.clone());
+    tasks.essential("cluster listener", listener.serve(ServerTls::new(&credentials)?, services.clone()));
     for address in links {
         match Listener::bind(address) {
-            Ok(listener) => ports.push(listener.serve(ServerTls::new(&credentials)?, services.clone())),
+            Ok(link) => tasks.essential("link listener", link.serve(ServerTls::new(&credentials)?, services.clone())),
             Err(error) => tracing::warn!("{error}; until the agent restarts, only leases use this address in `links`"),
         }
     }
-    let serving = tokio::spawn(futures::future::join_all(ports));
-    let plain = plain::serve(&start, &agent);
-    let log_dir = start.places.log_dir();
-    let rotating = tokio::spawn(logs::rotate(vec![log_dir.join("packages"), log_dir]));
-    let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
-    let history_task =
-        tokio::spawn(history::follow(agent.consensus.clone(), state_dir.join(HISTORY_DIR), keep, figures));
-    let notifier = notify::follow(agent.clone(), targets, state_dir.clone());
-    let notify_task = tokio::spawn(futures::future::join(notifier, super::service::watch(agent.clone())).map(drop));
+    plain::serve(&mut tasks, &start, &agent);
+    track_connections(&mut tasks, agent.clone(), peers_too.clone(), received);
+    start_reporting(&mut tasks, &start, &agent, figures, targets);
     start.systemd.ready();
     tracing::info!(node = %start.name, id = %me, listen = %start.listen, "started as a member of the cluster");
     let outcome = tokio::select! {
@@ -154,6 +151,9 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         other = timing::changed(&agent, timing) => Ok(Some(RestartReason::Timing(other))),
         // The agent has taken over, or the disk of a pair's node has room again.
         () = agent.restart_required() => Ok(Some(RestartReason::Takeover)),
+        (task, ..) = select_all([tasks.failed().boxed(), agent.task_failed().boxed(), local_api.failed().boxed()]) => {
+            Err(anyhow!("the agent's {task} has crashed, so the agent exits to be restarted; please report this bug"))
+        }
         // The local API holds the sender.
         Some(order) = ordered.recv() => Ok(Some(order)),
     };
@@ -175,12 +175,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         }
     }
     agent.consensus.end_watches(WATCHES_END_WITHIN).await;
-    serving.abort();
-    tracking.abort();
-    drop(plain);
-    rotating.abort();
-    history_task.abort();
-    notify_task.abort();
+    drop(tasks);
     agent.consensus.shutdown().await;
     let end_keeper = async |why: String| {
         link_too.close();
@@ -204,6 +199,39 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, local_api: 
         }
     }
     Ok(Ended::MustRestart)
+}
+
+fn track_connections(
+    tasks: &mut Tasks,
+    agent: Agent<HostPlatform>,
+    peers: TlsPeers,
+    received: mpsc::Receiver<Vec<List>>,
+) {
+    let received = Arc::new(Mutex::new(received));
+    tasks.optional("connection tracker", move || connections::track(agent.clone(), peers.clone(), received.clone()));
+}
+
+/// Starts the tasks that only record and report.
+fn start_reporting(
+    tasks: &mut Tasks,
+    start: &Start,
+    agent: &Agent<HostPlatform>,
+    figures: Figures,
+    targets: Arc<[Target]>,
+) {
+    let log_dir = start.places.log_dir();
+    tasks.optional("log rotation", move || logs::rotate(vec![log_dir.join("packages"), log_dir.clone()]));
+    let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
+    let consensus = agent.consensus.clone();
+    let history_dir = start.places.state_dir().join(HISTORY_DIR);
+    tasks.optional("history writer", move || {
+        history::follow(consensus.clone(), history_dir.clone(), keep, figures.clone())
+    });
+    let notifying = agent.clone();
+    let state_dir = start.places.state_dir();
+    tasks.optional("notifier", move || notify::follow(notifying.clone(), targets.clone(), state_dir.clone()));
+    let watching = agent.clone();
+    tasks.optional("service monitor", move || super::service::watch(watching.clone()));
 }
 
 /// A warning if settings that apply only at join time differ from the member's registered values.

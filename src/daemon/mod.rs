@@ -5,6 +5,7 @@
 //! - `platform`, `users`, `pair_node`: the agent's access to the host. `calls`: requests from other members.
 //! - `local_api`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
 //! - `logs`, `history`, `metrics`, `notify`: log rotation, stored events, metrics and notifications.
+//! - `tasks`: watches the background tasks. `warnings`: their problems.
 
 mod admission;
 mod calls;
@@ -24,8 +25,10 @@ pub(crate) mod removal;
 mod service;
 mod shared_port;
 mod standalone;
+mod tasks;
 mod timing;
 mod users;
+mod warnings;
 mod witness;
 
 use std::os::unix::process::CommandExt;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
-use super::connections::Warnings;
 use super::diagnostics;
 use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
@@ -17,6 +16,7 @@ use super::metrics;
 use super::notify;
 use super::pair_node;
 use super::users::UserCache;
+use super::warnings::Warnings;
 use crate::agent::platform::{Platform, SessionRecord};
 use crate::api::figures::Figures;
 use crate::api::types::NotifyOutcome;

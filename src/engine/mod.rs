@@ -31,6 +31,7 @@ pub mod apply;
 pub(crate) mod backoff;
 pub(crate) mod backup;
 pub(crate) mod batch;
+pub(crate) mod changed;
 pub mod check;
 pub mod codec;
 pub mod command;

@@ -33,6 +33,7 @@ use super::store::log::{LogSize, LogStore};
 use super::store::snapshot::SnapshotFiles;
 use super::store::{Chosen, Table};
 use super::watched::{Watch, Watched};
+use crate::engine::changed::Changed;
 use crate::engine::kv::Range;
 use crate::engine::lease::Rules;
 use crate::engine::{LogIndex, NodeId, Profile, State};
@@ -281,6 +282,11 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// sent again after a snapshot is installed or the subscriber falls behind.
     pub fn changes(&self) -> Changes {
         self.inner.shared.feed.subscribe(self.inner.shared.applied.clone())
+    }
+
+    /// The packages that have changed since the previous call. Only the agent's event loop may call it.
+    pub(crate) fn take_changed(&self) -> Changed {
+        std::mem::take(&mut *self.inner.shared.feed.changed())
     }
 
     /// Watches a key range, yielding every change after the entry `after` in log order.

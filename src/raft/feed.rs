@@ -8,12 +8,14 @@
 //! next other entry triggers a full update.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 use async_channel::{Receiver, Sender};
 
 use super::applied::AppliedState;
+use super::record::Payload;
 use crate::engine::LogIndex;
+use crate::engine::changed::Changed;
 use crate::engine::lease::{Fact, Knowledge, Learn};
 
 /// Maximum number of steps queued per subscriber. Beyond it, a full update replaces them.
@@ -40,6 +42,8 @@ struct Subscriber {
 #[derive(Default)]
 pub struct Feed {
     subscribers: Mutex<Vec<Weak<Subscriber>>>,
+    /// The packages that have changed since the agent last asked.
+    changed: Mutex<Changed>,
 }
 
 impl Feed {
@@ -66,6 +70,18 @@ impl Feed {
         });
     }
 
+    /// Records the packages that an entry changes. Must precede [`Feed::step`], which wakes the agent.
+    pub(crate) fn record(&self, payload: &Payload) {
+        match payload {
+            Payload::Command(entry) => self.changed().record(&entry.command),
+            Payload::Blank | Payload::Membership(_) => *self.changed() = Changed::ALL,
+        }
+    }
+
+    pub(crate) fn changed(&self) -> MutexGuard<'_, Changed> {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Records a key/value entry without waking subscribers. Has the same calling rules as [`Feed::step`].
     pub fn quiet(&self) {
         self.each(|subscriber| subscriber.with_backlog(|backlog| backlog.skipped = true));
@@ -73,6 +89,7 @@ impl Feed {
 
     /// Schedules a full update for all subscribers, after the state was replaced.
     pub fn whole(&self) {
+        *self.changed() = Changed::ALL;
         self.each(|subscriber| {
             subscriber.with_backlog(|backlog| backlog.waiting = Waiting::Whole);
             subscriber.wake();

@@ -5,19 +5,19 @@
 
 mod sharing;
 mod tickles;
-mod warnings;
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
 use tokio::sync::mpsc::{self, Receiver, UnboundedSender};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 pub(super) use self::sharing::Inbox;
 use self::sharing::Standbys;
-use self::warnings::Topic;
-pub(super) use self::warnings::Warnings;
 use super::platform::HostPlatform;
+use super::warnings::Topic;
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
@@ -33,7 +33,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const CHECK_PAUSE: Duration = Duration::from_millis(10);
 
 /// Runs until it is cancelled.
-pub(super) async fn track(agent: Agent<HostPlatform>, peers: TlsPeers, mut received: Receiver<Vec<List>>) {
+pub(super) async fn track(agent: Agent<HostPlatform>, peers: TlsPeers, received: Arc<Mutex<Receiver<Vec<List>>>>) {
+    let mut received = received.lock().await;
     let (rounds, due) = mpsc::unbounded_channel();
     let mut tracker = Tracker::default();
     let mut standbys = Standbys::new(peers);

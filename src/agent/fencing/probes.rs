@@ -1,0 +1,69 @@
+//! Tests in the background whether this standby could fence the owners of its packages. It only reads the power status.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::lock::Mutex;
+
+use super::Fencer;
+use crate::agent::platform::Platform;
+use crate::engine::apply::clip;
+use crate::engine::fence::LeveledDevice;
+use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::output::quoted;
+use crate::engine::{Level, NodeId, VoterTime};
+use crate::package::PackageName;
+
+/// Management controllers permit few sessions, and lock an account after repeated failed logins.
+const REPEAT_AFTER: Duration = Duration::from_secs(600);
+/// For a device that answers, but with the wrong power status.
+const DISTRUSTED_REPEAT_AFTER: Duration = Duration::from_secs(60);
+
+/// The latest result for each owner.
+#[derive(Clone, Default)]
+pub(crate) struct FenceProbes(Arc<Mutex<BTreeMap<NodeId, FenceProbe>>>);
+
+struct FenceProbe {
+    devices: Vec<LeveledDevice>,
+    at: VoterTime,
+    result: FenceSaid,
+    was_distrusted: bool,
+}
+
+impl FenceProbes {
+    /// Why this node could not fence the package's owner, if a failover would need that.
+    pub(crate) async fn failure<P: Platform>(&self, fencer: &Fencer<P>, package: &PackageName) -> Option<String> {
+        let (node, name, devices) = fencer.consensus.read(|state| {
+            let owner = state.packages.get(package)?.owner.as_ref().filter(|owner| owner.node != fencer.me)?;
+            let is_needed =
+                state.must_fence(package, owner.node, owner.session) || state.fences_automatically(fencer.me);
+            let is_due = is_needed && state.to_be_fenced().is_empty();
+            is_due.then(|| (owner.node, state.name_of(owner.node), state.fence_topology(owner.node)))
+        })?;
+        let distrust = || fencer.consensus.read(|state| state.distrust(node, &devices));
+        let mut probes = self.0.lock().await;
+        let now = fencer.platform.now();
+        let is_current = |known: &FenceProbe| {
+            let is_disputed = known.was_distrusted || matches!(known.result, FenceSaid::Ran { code: CODE_OFF, .. });
+            let lifetime = if is_disputed { DISTRUSTED_REPEAT_AFTER } else { REPEAT_AFTER };
+            known.devices == devices && known.was_distrusted == distrust().is_some() && now < known.at + lifetime
+        };
+        if !probes.get(&node).is_some_and(is_current) {
+            let result = fencer.answer(FenceAsk::Run { node, verb: FenceVerb::Status }).await;
+            let was_distrusted = distrust().is_some();
+            probes.insert(node, FenceProbe { devices: devices.clone(), at: now, result, was_distrusted });
+        }
+        let is_recorded = fencer.consensus.read(|state| state.level >= Level::FIFTH);
+        let why = distrust().or(match &probes.get(&node)?.result {
+            FenceSaid::Ran { code: CODE_ON, .. } => None,
+            // The owner may just have lost power.
+            FenceSaid::Ran { code: CODE_OFF, .. } if is_recorded => None,
+            FenceSaid::Ran { code: CODE_OFF, .. } => Some("it reports the owner as powered off".to_owned()),
+            FenceSaid::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(output))),
+            FenceSaid::Absent => Some("the fence agent is not installed".to_owned()),
+            FenceSaid::Failed { why } => Some(why.clone()),
+        });
+        why.map(|why| clip(&format!("cannot use the fence device of {name}: {why}")))
+    }
+}

@@ -1,0 +1,91 @@
+//! Sends the keeper heartbeats, and the parts of the cluster state that it needs.
+
+use super::configuration::configuration;
+use super::keep_running::Relay;
+use super::{HEARTBEAT_INTERVAL, KeeperConnection};
+use crate::agent::context::Pass;
+use crate::agent::node::self_report::sentence;
+use crate::agent::platform::Platform;
+use crate::engine::{Level, LogIndex, Profile, VoterTime};
+use crate::keeper_protocol::{Configuration, Hosts, PAIRS, STEERS, ToKeeper};
+use crate::raft::peers::Peers;
+
+/// The messages that were sent over the current connection.
+#[derive(Default)]
+pub(super) struct Sent {
+    configuration: Option<Configuration>,
+    pub hosts: Option<Hosts>,
+    pub keep_running: Relay,
+    /// The entry that last changed two-node mode.
+    two_node: LogIndex,
+    heartbeat_at: Option<VoterTime>,
+    store_failure: bool,
+    packages_stopped: bool,
+}
+
+impl<P: Platform> KeeperConnection<P> {
+    /// Sends heartbeats to systemd and the keeper. The keeper renews its lease only while the agent is healthy.
+    pub(super) fn send_heartbeat(&mut self, pass: &Pass) {
+        let cx = &self.cx;
+        // The peer cannot take over from a node that runs, so giving up would only cause an outage.
+        let outlasts_disk = || cx.consensus.is_disk_full() && cx.votes_in_pair();
+        if self.sent.heartbeat_at.is_none_or(|last| pass.now.since(last) >= HEARTBEAT_INTERVAL) {
+            let leader = pass.raft.leader.map(|(id, _)| id);
+            let lease = self.present().map(|keeper| &keeper.lease);
+            cx.platform.turned(&cx.read(|state| sentence(state, cx.me, leader, lease)));
+            if cx.consensus.fit().is_ok() || outlasts_disk() {
+                self.sent.heartbeat_at = Some(pass.now);
+                cx.send_to_keeper(ToKeeper::Alive);
+            }
+        }
+        if let Some(why) = pass.raft.fatal.as_ref().filter(|_| !self.sent.store_failure && !outlasts_disk()) {
+            self.sent.store_failure = true;
+            cx.send_to_keeper(ToKeeper::Retire { why: why.clone() });
+        }
+    }
+
+    /// Sends the messages that depend on the members and on all definitions.
+    pub(crate) fn relay_cluster(&mut self, pass: &Pass) {
+        if pass.changed.is_all() {
+            self.configure();
+        }
+        self.relay_infrastructure(pass);
+    }
+
+    pub(super) fn configure(&mut self) {
+        let Some(keeper) = &self.welcome else { return };
+        let Some(mut wanted) = self.cx.read(|state| configuration(state, self.cx.me, &keeper.lease)) else { return };
+        // An older keeper cannot decode it, and keeps the next longer lease until it is upgraded.
+        if wanted.profile == Profile::Fastest && keeper.version < STEERS {
+            wanted.profile = Profile::Fast;
+        }
+        // Below level 5, a node that has lost its `listen` network must also lose Raft, or it would keep its packages.
+        if self.cx.read(|state| state.level >= Level::FIFTH) {
+            self.cx.peers.set_addresses(wanted.peers.clone());
+        }
+        if self.sent.configuration.as_ref() != Some(&wanted) {
+            self.sent.configuration = Some(wanted.clone());
+            self.cx.send_to_keeper(ToKeeper::Configure(wanted));
+        }
+    }
+
+    /// Tells the keeper whether its own vote is enough for its lease (P1).
+    pub(super) fn relay_two_node(&mut self) {
+        let mode = self.cx.read(|state| state.two_node);
+        if mode.changed > self.sent.two_node && self.supports(PAIRS) {
+            self.sent.two_node = mode.changed;
+            self.cx.send_to_keeper(ToKeeper::TwoNode { on: mode.on, index: mode.changed });
+        }
+    }
+
+    /// Whether the keeper is shutting down, and waits for [`Self::confirm_packages_stopped`].
+    pub(crate) fn awaits_packages(&self) -> bool {
+        self.is_leaving && !self.sent.packages_stopped
+    }
+
+    pub(crate) fn confirm_packages_stopped(&mut self) {
+        self.sent.packages_stopped = true;
+        let why = "all packages on this node are stopped and released".to_owned();
+        self.cx.send_to_keeper(ToKeeper::Retire { why });
+    }
+}

@@ -1,0 +1,143 @@
+//! Runs health checks. A check that fails while this machine is stalled is inconclusive and does not count.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use openraft::AsyncRuntime;
+
+use super::KeeperHost;
+use crate::agent::platform::Platform;
+use crate::engine::supervisor::Finding;
+use crate::package::kind::Hold;
+use crate::package::{Check, Question, Thing};
+use crate::resource::check::Unwell;
+use crate::resource::{Target, check, unit};
+
+/// Tick interval of the stall detector.
+const TICK: Duration = Duration::from_millis(50);
+/// A tick that is late by more than this indicates a stall.
+const STALL_THRESHOLD: Duration = Duration::from_millis(250);
+
+/// An ordinary exit closes the leash within this time, and must not be counted twice.
+const EXIT_REPORTED_WITHIN: Duration = Duration::from_millis(500);
+
+/// Checks a resource that is up. A file that only the check lacks says nothing about the service, and would also prevent
+/// its restart. The first check after a start or an update uses [`finding`], and fails for such a file.
+pub(crate) async fn routine_finding<P: Platform>(
+    keeper_host: &KeeperHost<P>,
+    target: &Target,
+    knows_commands: bool,
+) -> Finding {
+    let Some(check) = &target.resource.check else { return Finding::Well };
+    let needs = match (&check.question, target.resource.kind.hold()) {
+        (Question::Request(request), _) => request.needs(),
+        (Question::Command(_) | Question::HostCommand(_) | Question::Own, Hold::Program(_) | Hold::Verbs(_)) => {
+            target.resource.kind.spec().needs().into_iter().map(|(_, thing)| thing).collect()
+        }
+        (Question::Command(_) | Question::HostCommand(_) | Question::Own | Question::Tcp(_) | Question::Http(_), _) => {
+            Vec::new()
+        }
+    };
+    for thing in needs {
+        if let Thing::Secret(path) | Thing::Certificates(path) = thing
+            && let Err(why) = keeper_host.platform.read_secret(&path, true).await
+        {
+            return skip(keeper_host, target, check, &why).await;
+        }
+    }
+    finding(keeper_host, target, knows_commands).await
+}
+
+/// Logs that a check cannot be run, at most once in its interval.
+async fn skip<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check, why: &str) -> Finding {
+    keeper_host.platform.log_line(&target.package, &format!("{}: check skipped: {why}", target.resource.name));
+    P::Rt::sleep(check.every.duration()).await;
+    Finding::Unknown
+}
+
+/// Runs the resource's health check once.
+pub(crate) async fn finding<P: Platform>(
+    keeper_host: &KeeperHost<P>,
+    target: &Target,
+    knows_commands: bool,
+) -> Finding {
+    let Some(check) = &target.resource.check else { return Finding::Well };
+    // An older keeper cannot run commands. These checks begin once it has been restarted.
+    if matches!(check.question, Question::Command(_) | Question::Own) && !knows_commands {
+        return Finding::Well;
+    }
+    // A program adopted from an agent of 0.2.0 has no saved credentials. A failed lookup says nothing about its health.
+    if let (Question::Command(_) | Question::HostCommand(_), Hold::Program(program)) =
+        (&check.question, target.resource.kind.hold())
+        && let Some(user) = program.user.as_deref().filter(|user| keeper_host.platform.credentials(user).is_err())
+        && let Err(why) = keeper_host.platform.resolve_user(user, check.timeout.duration()).await
+    {
+        return skip(keeper_host, target, check, &why.to_string()).await;
+    }
+    let inspector = keeper_host.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
+    let has_stalled = AtomicBool::new(false);
+    let seen = {
+        let asked = async {
+            match target.resource.is_replicated() && check.question == Question::Own {
+                true => Ok(keeper_host.check_replica(target).await?),
+                false => check::ask(keeper_host, target, check).await,
+            }
+        };
+        // The end of the leash ends the other checks.
+        let is_on_host = matches!(check.question, Question::HostCommand(_))
+            || (matches!(check.question, Question::Command(_)) && target.resource.kind.hold().unit().is_some());
+        let asked = pin!(async {
+            if is_on_host {
+                return keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await;
+            }
+            Some(asked.await)
+        });
+        match select(asked, pin!(detect_stalls(&keeper_host.platform, &has_stalled))).await {
+            Either::Left((Some(seen), _)) => seen,
+            Either::Left((None, _)) => return Finding::Unknown,
+            Either::Right((never, _)) => match never {},
+        }
+    };
+    if let Some((instances, began_us)) = inspector.filter(|_| seen.is_ok()) {
+        instances.update(&target.place(), |instance| instance.passed_check(began_us));
+    }
+    match seen {
+        Ok(()) => Finding::Well,
+        Err(_) if has_stalled.load(Ordering::Relaxed) => Finding::Unknown,
+        Err(Unwell { why, is_gone: true }) => Finding::Gone { why },
+        Err(Unwell { why, .. }) if has_stopped_unnoticed(keeper_host, target).await => Finding::Gone { why },
+        Err(Unwell { why, is_gone: false }) => match keeper_host.platform.pressure() {
+            None => Finding::Ill { why },
+            Some(pressure) => Finding::Ill { why: format!("{why}; {pressure}") },
+        },
+    }
+}
+
+/// Whether a unit is stopped although its leash is open. That happens if maintenance ends while the agent restarts.
+async fn has_stopped_unnoticed<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> bool {
+    let Some(unit) = target.resource.kind.hold().unit() else { return false };
+    let is_stopped = async || {
+        let answer = keeper_host.platform.unit_ask(unit.to_owned(), EXIT_REPORTED_WITHIN).await;
+        answer.is_err_and(|why| unit::is_stopped(&why))
+    };
+    let leash = keeper_host.ops.pid(&target.place());
+    if !is_stopped().await {
+        return false;
+    }
+    P::Rt::sleep(EXIT_REPORTED_WITHIN).await;
+    is_stopped().await && keeper_host.ops.pid(&target.place()) == leash
+}
+
+/// Sets the flag if this process stalls.
+async fn detect_stalls<P: Platform>(platform: &P, has_stalled: &AtomicBool) -> Infallible {
+    loop {
+        let before = platform.now();
+        P::Rt::sleep(TICK).await;
+        if platform.now().since(before) > TICK + STALL_THRESHOLD {
+            has_stalled.store(true, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Starts, stops and checks the two sides of a replicated resource: its copy on every node, and its promotion on the owner.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::KeeperHost;
+use super::replication::{copy_place, describe};
+use crate::agent::platform::Platform;
+use crate::engine::command::Entry;
+use crate::engine::replication::{Change, Details, Group, Observation, Role, SyncState, promotion_blocker};
+use crate::engine::supervisor::reason_to_stop;
+use crate::engine::{Command, Level, LogIndex, State};
+use crate::package::kind::Replicated;
+use crate::raft::{Consensus, ProposeError};
+use crate::resource::replica::{self, Request};
+use crate::resource::{Host, Target, Trouble};
+
+/// Retry interval while the controller is unavailable.
+const ASK_AGAIN: Duration = Duration::from_millis(10);
+/// How long a stopping copy tries to leave the wait set. Otherwise the primary drops it after a lease time.
+const WITHDRAW_WITHIN: Duration = Duration::from_secs(1);
+/// Attempts to record the end of the primary's WAL. Together they outlast an election.
+const RECORD_WITHIN: Duration = Duration::from_secs(1);
+/// How long the kernel may take to kill a copy after its anchor.
+const KILLED_WITHIN: Duration = Duration::from_secs(5);
+
+impl<P: Platform> KeeperHost<P> {
+    /// Starts the controller, or binds the copy to the lease and waits until the monitor has had it promoted.
+    pub(crate) async fn start_replica(
+        &self,
+        consensus: &Consensus<P::Rt, P::Peers>,
+        target: &Target,
+        service: Replicated<'_>,
+        report_wait: impl Fn(String),
+    ) -> Result<String, Trouble> {
+        let (paths, place, me) = (self.platform.replica_paths(&target.package), target.place(), consensus.node());
+        let deadline = self.platform.now() + target.resource.start_timeout.duration();
+        if !place.is_leased() {
+            let pid = self.program_up(place.clone(), replica::controller(self, target, service, paths).await?).await?;
+            // The supervisor is notified of an exit separately.
+            let is_starting = || self.ops.pid(&place).is_some() && self.platform.now() < deadline;
+            while is_starting() && self.observe(target, None).await.is_err() {
+                P::Rt::sleep(ASK_AGAIN).await;
+            }
+            return Ok(format!("pid {pid}"));
+        }
+        self.program_up(place.clone(), replica::anchor(self, target, paths)).await?;
+        let (mut known, mut said) = (None, None);
+        while self.platform.now() < deadline {
+            if self.ops.pid(&place).is_none() {
+                return Err(Trouble::Failed("the copy exited before it was promoted; see `pkgctl logs`".to_owned()));
+            }
+            // The supervisor stops the resource next.
+            let must_stop = |state: &State| reason_to_stop(state, me, state.packages.get(&target.package)?);
+            if consensus.read(must_stop).is_some() {
+                return Ok("not promoted".to_owned());
+            }
+            let Ok(seen) = self.observe(target, known.take()).await else {
+                P::Rt::sleep(ASK_AGAIN).await;
+                continue;
+            };
+            if is_promoted(&seen, target) {
+                return Ok("primary".to_owned());
+            }
+            if let Some(why) = consensus.read(|state| promotion_blocker(state, &target.package, me, &seen)) {
+                return Err(Trouble::Failed(why));
+            }
+            let wait = seen.problem.clone().or(seen.activity.clone());
+            if let Some(why) = wait.filter(|why| said.as_ref() != Some(why)) {
+                said = Some(why.clone());
+                report_wait(why);
+            }
+            known = Some(seen);
+        }
+        Err(Trouble::Failed("the copy was not promoted to primary in time; see `pkgctl logs`".to_owned()))
+    }
+
+    /// Stops the copy, or demotes it. A demotion is complete only when the copy is untied or dead.
+    pub(crate) async fn stop_replica(
+        &self,
+        consensus: &Consensus<P::Rt, P::Peers>,
+        target: &Target,
+    ) -> Result<String, Trouble> {
+        if !target.place().is_leased() {
+            self.withdraw(consensus, target).await;
+            return replica::stop(self, target).await;
+        }
+        // The controller must know the reason for the stop, which determines how long it waits for its replicas.
+        let details = self.describe_copy(consensus, target).await;
+        let (detail, copy) = (replica::stop(self, target).await?, copy_place(&target.package, &target.resource.name));
+        let deadline = self.platform.now() + KILLED_WITHIN;
+        while self.ops.pid(&copy).is_some() && !self.observe(target, None).await.is_ok_and(|it| it.binding.is_none()) {
+            if self.platform.now() >= deadline {
+                return Err(Trouble::Failed("the promoted copy is still running".to_owned()));
+            }
+            P::Rt::sleep(ASK_AGAIN).await;
+        }
+        // A controller of 0.4.0 reports neither its timeline nor its final position.
+        let has_timeline = |details: &Details| details.timeline.is_some();
+        let had_timeline = consensus.read(|state| {
+            let group = Group::of(state, state.packages.get(&target.package)?)?;
+            group.details(group.stored.claim?.node).map(has_timeline)
+        });
+        if details.as_ref().map(has_timeline).or(had_timeline) == Some(true) {
+            self.record_final_position(consensus, target).await;
+        }
+        Ok(detail)
+    }
+
+    async fn describe_copy(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Option<Details> {
+        let pid = self.ops.pid(&copy_place(&target.package, &target.resource.name))?;
+        describe(self, consensus, &target.package, pid).await
+    }
+
+    /// Records the end of the WAL before the release, so that only a copy that has all of it takes over (R15).
+    async fn record_final_position(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Option<()> {
+        let (package, token) = (&target.package, target.token);
+        let end = self.describe_copy(consensus, target).await.and_then(|details| details.wal_end);
+        let position = end.filter(|end| end.token == token).map(|end| end.position);
+        loop {
+            let is_leaving = self.ops.is_keeper_leaving.load(Ordering::Relaxed);
+            consensus.read(|state| {
+                let group = Group::of(state, state.packages.get(package)?)?;
+                (state.level >= Level::FIFTH && !is_leaving && group.is_stop_planned()).then_some(())
+            })?;
+            let change = Change::Demoted { token, position };
+            let command = Command::ChangeReplication { package: package.clone(), revision: LogIndex(0), change };
+            let entry = Entry { wall: self.platform.wall(), by: format!("agent@{}", target.node), command };
+            match consensus.submit(entry, RECORD_WITHIN).await {
+                // The release needs a leader too, and must not overtake this record.
+                Err(ProposeError::NotLeader { .. } | ProposeError::NoLeader { .. } | ProposeError::Unknown { .. }) => {
+                    P::Rt::sleep(RECORD_WITHIN).await;
+                }
+                result => return result.ok().map(drop),
+            }
+        }
+    }
+
+    /// Leaves the wait set before a planned stop, so that no commit stalls (R5).
+    async fn withdraw(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) {
+        let (node, package) = (consensus.node(), target.package.clone());
+        let revision = consensus.read(|state| {
+            let group = Group::of(state, state.packages.get(&package)?)?;
+            let is_waited_for = group.copy(node).state != SyncState::Stale && group.primary()?.node != node;
+            is_waited_for.then_some(group.stored.revision)
+        });
+        let Some(revision) = revision else { return };
+        let change = Change::Drop { node, is_unfit: false, why: "it is being stopped".to_owned() };
+        let command = Command::ChangeReplication { package, revision, change };
+        let entry = Entry { wall: self.platform.wall(), by: format!("agent@{}", target.node), command };
+        if consensus.submit(entry, WITHDRAW_WITHIN).await.is_ok() {
+            // The primary needs a moment to apply the entry; until then it waits for this copy.
+            P::Rt::sleep(WITHDRAW_WITHIN / 10).await;
+        }
+    }
+
+    /// The resource's own health check.
+    pub(crate) async fn check_replica(&self, target: &Target) -> Result<(), String> {
+        let seen = self.observe(target, None).await?;
+        if target.place().is_leased() && !is_promoted(&seen, target) {
+            return Err("this node owns the package, but its copy is not running as the primary".to_owned());
+        }
+        seen.positions.map(drop).ok_or(seen.problem.unwrap_or_else(|| "the service does not answer".to_owned()))
+    }
+
+    async fn observe(&self, target: &Target, known: Option<Observation>) -> Result<Observation, String> {
+        let pid = self.ops.pid(&copy_place(&target.package, &target.resource.name)).ok_or("the copy is not running")?;
+        let request = Request::Exchange { orders: None, known: known.map(Box::new) };
+        self.platform.ask_replica(&target.package, pid, request).await
+    }
+}
+
+fn is_promoted(seen: &Observation, target: &Target) -> bool {
+    seen.role == Role::Primary && seen.binding.is_some_and(|binding| binding.token == target.token)
+}

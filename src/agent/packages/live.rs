@@ -1,0 +1,43 @@
+//! The state of this node's packages while it has no leader, and so cannot report them in the log.
+
+use super::LocalPackages;
+use super::duties::Part;
+use crate::agent::keeper::KeeperConnection;
+use crate::agent::platform::Platform;
+use crate::api::local::{LivePackage, LiveState};
+use crate::engine::state::{PackageEntry, Phase, ResourceState};
+use crate::package::{On, PackageName};
+
+impl<P: Platform> LocalPackages<P> {
+    /// The packages that this node owns.
+    pub(crate) fn live(&self, keeper: &KeeperConnection<P>) -> Vec<LivePackage> {
+        let has_lease = keeper.present().is_some() && keeper.session().is_some();
+        let is_owned = |entry: &&PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == self.cx.me);
+        self.cx.read(|state| {
+            let owned = state.packages.values().filter(is_owned);
+            owned.map(|entry| self.live_package(entry.definition.name.clone(), has_lease)).collect()
+        })
+    }
+
+    fn live_package(&self, name: PackageName, has_lease: bool) -> LivePackage {
+        let runner = self.runners.get(&Part::new(&name, On::Owner)).filter(|_| has_lease);
+        let Some((runner, report)) = runner.and_then(|runner| Some((runner, runner.supervisor.current_report()?)))
+        else {
+            let (state, reason) = if has_lease {
+                (LiveState::Unknown, "the agent has restarted, and does not monitor the package yet")
+            } else {
+                (LiveState::Stopped, "this node holds no lease")
+            };
+            return LivePackage { name, state, reason: reason.to_owned(), resources: Vec::new() };
+        };
+        let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
+        let state = match report.phase {
+            Phase::Running if is_up => LiveState::Running,
+            Phase::Running | Phase::Starting => LiveState::Starting,
+            Phase::Stopping if runner.supervisor.has_stopped() => LiveState::Stopped,
+            Phase::Stopping => LiveState::Stopping,
+            Phase::Held => LiveState::Held,
+        };
+        LivePackage { name, state, reason: runner.reports.last_note.clone(), resources: report.resources }
+    }
+}

@@ -1,0 +1,200 @@
+//! Periodically checks whether this node could start each of its packages, and reports changes to the cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::LocalPackages;
+use crate::agent::context::{Context, PROPOSAL_WITHIN, packages_of};
+use crate::agent::fencing::probes::FenceProbes;
+use crate::agent::keeper::KeeperConnection;
+use crate::agent::operations::KeeperHost;
+use crate::agent::platform::Platform;
+use crate::agent::schedule::Task;
+use crate::engine::apply::clip;
+use crate::engine::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
+use crate::engine::state::{Desired, Eligibility, PackageEntry, Phase};
+use crate::engine::{Command, Level, LogIndex, NodeId, State, VoterTime};
+use crate::package::probe::{Listener, Probe, ProbeOutcome, examinations};
+use crate::package::{Need, PackageName, ResourceName, Thing, needs};
+
+/// The interval grows with the number of packages, which keeps the CPU usage constant.
+const INTERVAL_MIN: Duration = Duration::from_secs(5);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+const INTERVAL_PER_PACKAGE: Duration = Duration::from_millis(400);
+/// A change is reported only if it is still there after this time. An address, for example, can briefly outlast its ownership.
+const CONFIRM_AFTER: Duration = Duration::from_secs(1);
+
+/// What to check for one package.
+struct Subject {
+    package: PackageName,
+    needs: Vec<Need>,
+    mount_points: Vec<String>,
+    probes: Vec<Probe>,
+    /// The revision of the definition; none if this node will not have to start the package.
+    revision: Option<LogIndex>,
+    reported: Option<String>,
+}
+
+/// The results of one round.
+#[derive(Default)]
+struct Round {
+    /// The packages whose readiness differs from the last report.
+    changes: Vec<(PackageName, Option<String>)>,
+    results: Vec<(PackageName, Option<Probed>)>,
+}
+
+impl<P: Platform> LocalPackages<P> {
+    /// Begins a round of checks if one is due.
+    pub(super) fn check_readiness(&mut self, now: VoterTime, keeper: &KeeperConnection<P>) {
+        // A platform without an inspector has no real host.
+        let is_due = self.readiness_due.is_none_or(|due| due <= now) && self.cx.platform.inspector().is_some();
+        if !is_due || keeper.session().is_none() {
+            return;
+        }
+        let fence_probes = self.fence_probes.clone();
+        let has_begun = self.cx.run(Task::Node("readiness"), |cx| async move {
+            check_and_report(&cx, &fence_probes).await;
+            true
+        });
+        if has_begun {
+            let count = self.cx.read(|state| packages_of(state, self.cx.me).count());
+            let interval = INTERVAL_PER_PACKAGE * u32::try_from(count).unwrap_or(u32::MAX);
+            self.readiness_due = Some(now + interval.clamp(INTERVAL_MIN, INTERVAL_MAX));
+        }
+    }
+}
+
+async fn check_and_report<P: Platform>(cx: &Context<P>, fence_probes: &FenceProbes) {
+    let mut round = check(&cx.keeper_host, cx.read(|state| subjects(state, cx.me))).await;
+    if !round.changes.is_empty() {
+        let seen = round.changes;
+        P::Rt::sleep(CONFIRM_AFTER).await;
+        round = check(&cx.keeper_host, cx.read(|state| subjects(state, cx.me))).await;
+        round.changes.retain(|change| seen.contains(change));
+    }
+    let reports_listeners = cx.read(|state| state.level >= Level::FIFTH);
+    let mut listeners = if reports_listeners { listeners(&cx.platform) } else { BTreeMap::new() };
+    for (package, result) in &mut round.results {
+        if let Some(result) = result {
+            result.listeners = listeners.remove(package).unwrap_or_default();
+            result.listeners.truncate(LISTENERS_MAX);
+            result.fence_failure = fence_probes.failure(&cx.fencer, package).await;
+        }
+    }
+    for command in cx.read(|state| round.reports(state, cx.me)) {
+        // The next round repeats what was not delivered.
+        if cx.consensus.submit(cx.entry(command), PROPOSAL_WITHIN).await.is_err() {
+            break;
+        }
+    }
+}
+
+impl Round {
+    fn reports(self, state: &State, node: NodeId) -> Vec<Command> {
+        let Self { changes, mut results } = self;
+        results
+            .retain(|(package, result)| state.level >= Level::FOURTH && state.probed(package, node) != result.as_ref());
+        let changes = changes.into_iter().map(|(package, problem)| Command::ReportReadiness { package, node, problem });
+        changes
+            .chain(results.chunks(RESULTS_MAX).map(|some| Command::ReportProbes { node, results: some.to_vec() }))
+            .collect()
+    }
+}
+
+/// The fixed ports of the resources that this node runs as an owner.
+fn listeners<P: Platform>(platform: &P) -> BTreeMap<PackageName, Vec<(ResourceName, Listener)>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let Some(inspector) = platform.inspector() else { return found };
+    inspector.instances().with(|all| {
+        for (place, instance) in all.iter() {
+            for listener in instance.listeners() {
+                found.entry(place.package.clone()).or_default().push((place.resource.clone(), listener));
+            }
+        }
+    });
+    found
+}
+
+/// Requirements that packages share are checked once.
+async fn check<P: Platform>(keeper_host: &KeeperHost<P>, subjects: Vec<Subject>) -> Round {
+    let platform = &keeper_host.platform;
+    let mut met: Vec<Thing> = Vec::new();
+    let mut round = Round::default();
+    for Subject { package, needs, mount_points, probes, revision, reported } in subjects {
+        let mut problem = None;
+        for need in needs {
+            if met.contains(&need.thing) {
+                continue;
+            }
+            if let Some(finding) = platform.start_blocker(need.clone()).await {
+                if let Some(path) = need.path()
+                    && platform.leads_into(path, &mount_points).await
+                {
+                    continue;
+                }
+                problem = Some(clip(&finding.with_remedy()));
+                break;
+            }
+            met.push(need.thing);
+        }
+        let mut unknown = None;
+        for probe in probes {
+            if problem.is_some() {
+                break;
+            }
+            match keeper_host.run_probe(&package, &probe, true).await {
+                ProbeOutcome::Unknown(why) => unknown = unknown.or(Some(clip(&why))),
+                outcome => match probe.finding(outcome) {
+                    Some(finding) if finding.prevents_start => problem = Some(clip(&finding.with_remedy())),
+                    finding => unknown = unknown.or(finding.map(|finding| clip(&finding.with_remedy()))),
+                },
+            }
+        }
+        let probed = |revision| Probed { revision, unknown, fence_failure: None, listeners: Vec::new() };
+        let result = revision.filter(|_| problem.is_none()).map(probed);
+        round.results.push((package.clone(), result));
+        if problem != reported {
+            round.changes.push((package, problem));
+        }
+    }
+    round
+}
+
+/// Packages that this node may have to start, and reports that it must withdraw.
+fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
+    let Some(member) = state.nodes.get(&node).filter(|_| state.level >= Level::THIRD) else { return Vec::new() };
+    let is_owned = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
+    let owned = state.packages.values().filter(|entry| is_owned(entry)).flat_map(|entry| needs(&entry.definition));
+    let is_exclusive = |thing: &Thing| {
+        matches!(thing, Thing::FreeAddress(_) | Thing::FreeLinkLocal(..) | Thing::Unmounted(_) | Thing::FreePort(_))
+    };
+    let held: Vec<Thing> = owned.map(|need| need.thing).filter(is_exclusive).collect();
+    let subject = |(package, entry): (&PackageName, &PackageEntry)| {
+        let is_running = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        if is_owned(entry) && !is_running {
+            return None;
+        }
+        let is_enabled =
+            matches!(entry.eligibility.get(&member.name), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
+        let is_wanted = is_enabled && entry.desired == Desired::Running;
+        let (mut needs, provided) =
+            if is_wanted { (needs(&entry.definition), state.provided_by_bases(entry)) } else { Default::default() };
+        needs.retain(|need| !held.contains(&need.thing) && !provided.contains(need));
+        let mut probes = if is_wanted { state.probes(&entry.definition, node) } else { Vec::new() };
+        if is_wanted && entry.owner.is_some() && !is_owned(entry) {
+            probes.extend(examinations(&entry.definition));
+        }
+        let revision = is_wanted.then_some(entry.revision);
+        Some(Subject {
+            package: package.clone(),
+            needs,
+            mount_points: state.mount_points(&entry.definition),
+            probes,
+            revision,
+            reported: state.unready(package, node).map(str::to_owned),
+        })
+    };
+    state.packages.iter().filter_map(subject).collect()
+}

@@ -1,0 +1,145 @@
+//! Delivers an owner's reports and its release to the log, in order.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use super::duties::Part;
+use super::runner::Runner;
+use super::{LocalPackages, PackageEvent};
+use crate::agent::context::PROPOSAL_WITHIN;
+use crate::agent::event_loop::Event;
+use crate::agent::platform::Platform;
+use crate::engine::command::{Command, ReleaseOutcome};
+use crate::engine::marker::forced_stop;
+use crate::engine::supervisor::{Report, Turn};
+use crate::engine::{SessionId, Token, VoterTime};
+use crate::package::Millis;
+use crate::raft::ProposeError;
+use crate::resource::Trouble;
+
+/// Delay before resending a report that may not have been committed.
+const RESEND_AFTER: Duration = Duration::from_millis(100);
+/// Reports kept while one is being delivered; the oldest is dropped first.
+const REPORTS_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct ReportQueue {
+    pending: VecDeque<PendingReport>,
+    is_delivering: bool,
+    /// A forced stop is among the undelivered reports.
+    has_forced_stop: bool,
+    /// The release that waits for that report, which the log would refuse afterwards.
+    deferred_release: Option<Release>,
+    /// The note of the latest report, which may not have been delivered.
+    pub last_note: String,
+}
+
+struct PendingReport {
+    report: Report,
+    /// Time since this node learned of the ownership.
+    after: Millis,
+    turns: Vec<Turn>,
+}
+
+pub(super) struct Release {
+    /// The action's sequence number.
+    pub number: u64,
+    pub token: Token,
+    pub session: SessionId,
+    pub outcome: ReleaseOutcome,
+}
+
+impl ReportQueue {
+    pub(super) fn is_delivered(&self) -> bool {
+        !self.is_delivering && self.pending.is_empty()
+    }
+}
+
+impl Runner {
+    pub(super) fn collect_reports(&mut self, now: VoterTime) {
+        let queue = &mut self.reports;
+        for report in self.supervisor.reports() {
+            let since = self.learned.filter(|(token, _)| *token == report.token).map(|(_, at)| now.since(at));
+            let after = Millis::from(since.unwrap_or_default());
+            queue.last_note.clone_from(&report.note);
+            queue.has_forced_stop |= forced_stop(&report.note).is_some();
+            queue.pending.push_back(PendingReport { report, after, turns: self.course.take() });
+            if queue.pending.len() > REPORTS_MAX {
+                queue.pending.pop_front();
+            }
+        }
+    }
+}
+
+impl<P: Platform> LocalPackages<P> {
+    /// Delivers the oldest report. Only one is in flight at a time.
+    pub(super) fn deliver_report(&mut self, part: &Part) {
+        let queue = self.runners.get_mut(part).map(|runner| &mut runner.reports);
+        let Some(queue) = queue.filter(|queue| !queue.is_delivering) else { return };
+        let Some(PendingReport { report, after, turns }) = queue.pending.pop_front() else { return };
+        queue.is_delivering = true;
+        let package = part.package.clone();
+        let line = report.line();
+        tracing::info!(%package, token = %report.token, "{line}");
+        self.cx.platform.log_line(&package, &line);
+        let Report { token, phase, resources, note } = report;
+        let steps = turns.iter().map(|turn| turn.told(self.cx.now())).collect();
+        let entry = self.cx.entry(Command::Report { package, token, phase, resources, after, note, steps });
+        let part = part.clone();
+        self.cx.spawn("package report", |cx| async move {
+            // The displayed status depends on the latest report, so retry until it is committed or fails permanently.
+            while let Err(error) = cx.consensus.submit(entry.clone(), PROPOSAL_WITHIN).await {
+                tracing::debug!(package = %part.package, %error, "report not delivered");
+                cx.send(Event::Proposed { is_committed: false });
+                match error {
+                    ProposeError::NotLeader { .. } | ProposeError::NoLeader { .. } | ProposeError::Unknown { .. } => {
+                        P::Rt::sleep(RESEND_AFTER).await;
+                    }
+                    ProposeError::TooLarge { .. } | ProposeError::LevelTooLow { .. } | ProposeError::Fatal { .. } => {
+                        break;
+                    }
+                }
+            }
+            cx.send(Event::Proposed { is_committed: true });
+            cx.send(Event::Package(PackageEvent::Reported(part)));
+        });
+    }
+
+    pub(super) fn reported(&mut self, part: &Part) {
+        let Some(runner) = self.runner_mut(part) else { return };
+        let queue = &mut runner.reports;
+        queue.is_delivering = false;
+        queue.has_forced_stop &= !queue.pending.is_empty();
+        let release = queue.deferred_release.take_if(|_| !queue.has_forced_stop);
+        if let Some(release) = release.filter(|release| release.number == runner.action) {
+            self.release(part, release);
+        }
+    }
+
+    /// Has the keeper record the token as released, and then commits the release.
+    pub(super) fn release(&mut self, part: &Part, release: Release) {
+        let Some(runner) = self.runners.get_mut(part) else { return };
+        if runner.reports.has_forced_stop {
+            runner.reports.deferred_release = Some(release);
+            return;
+        }
+        let Some(node) = self.cx.read(|state| Some(state.nodes.get(&self.cx.me)?.name.clone())) else { return };
+        let Release { number, token, session, outcome } = release;
+        let package = part.package.clone();
+        let steps = runner.course.turns().iter().map(|turn| turn.told(self.cx.now())).collect();
+        let entry = self.cx.entry(Command::Release { package: package.clone(), token, session, outcome, steps });
+        self.spawn_action(part, number, |cx| async move {
+            let _stopping = cx.keeper_host.ops.interruptions.begin_stop(&package, None).await;
+            cx.keeper_host.record_release(package.clone(), token).await?;
+            // A command that waits for the release must see a failure of the former owner's hooks.
+            cx.keeper_host.report_hooks(&cx.consensus, &package, &node).await;
+            // Any reply, even a rejection, means that the ownership has ended in the log.
+            match cx.consensus.submit(entry, PROPOSAL_WITHIN).await {
+                Ok(_) => Ok(String::new()),
+                Err(error) => Err(Trouble::Failed(format!("cannot record yet that the package was released: {error}"))),
+            }
+        });
+    }
+}

@@ -1,0 +1,151 @@
+//! One automatic attempt to fence the peer of a pair. `peer_watch` decides when it is due.
+//!
+//! The attempt begins with a harmless status query. A power-off is sent only to a device that has just responded, because a
+//! command that waits for a failed network would arrive when the nodes are in contact again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::select_ok;
+use openraft::AsyncRuntime;
+
+use super::takeover::Takeover;
+use crate::agent::ask::AgentRequest;
+use crate::agent::fencing::Fencer;
+use crate::agent::platform::Platform;
+use crate::engine::fence::LeveledDevice;
+use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceVerb};
+use crate::engine::fence::levels::{by_level, combine};
+use crate::engine::interfaces::DeadInterfaces;
+use crate::engine::{NodeId, VoterTime};
+use crate::package::Millis;
+
+/// A device that takes longer to respond may have been unreachable.
+const STATUS_USUALLY_WITHIN: Duration = Duration::from_secs(2);
+/// The time that the nodes get to find each other after the network of a device has returned.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(3);
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// How often a node that waits for its turn checks whether the peer has gone off meanwhile.
+const STATUS_EVERY: Duration = Duration::from_secs(3);
+
+/// The circumstances of an attempt.
+pub(super) struct Attempt {
+    pub peer: NodeId,
+    /// The peer's head start.
+    pub delay: Duration,
+    /// Identifies the outage. The attempt is cancelled when that has ended.
+    pub overdue: VoterTime,
+    /// The device did not respond to the previous attempt.
+    pub was_unreachable: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The takeover has succeeded, or the peer has returned.
+    Ended,
+    /// The peer has power, and fencing it would only stop its packages.
+    Useless,
+    Unreachable(String),
+    Failed(String),
+}
+
+impl Attempt {
+    pub(super) async fn run<P: Platform>(&self, takeover: &Takeover<P>) -> Outcome {
+        let fencer = &takeover.fencer;
+        let is_wanted = || takeover.view.get().peer_overdue == Some(self.overdue);
+        let asked = fencer.platform.now();
+        let mut is_off = match is_off_now(fencer, self.peer).await {
+            Ok(is_off) => is_off,
+            Err(why) => return Outcome::Unreachable(why),
+        };
+        let answered = fencer.platform.now();
+        let has_returned = self.was_unreachable || answered.since(asked) > STATUS_USUALLY_WITHIN;
+        let ready = answered + self.delay + if has_returned { RECONNECT_WITHIN } else { Duration::ZERO };
+        let fence_delay = fencer.consensus.read(|state| state.two_node.fence_delay.unwrap_or_default().duration());
+        let turn = ready + until_own_turn(ready.since(self.overdue + self.delay), fence_delay);
+        // A peer that is off cannot fence this node, so it needs no head start.
+        while !is_off && is_wanted() && fencer.platform.now() < turn {
+            let poll = async {
+                P::Rt::sleep(STATUS_EVERY).await;
+                is_off_now(fencer, self.peer).await
+            };
+            match P::Rt::timeout(turn.since(fencer.platform.now()), poll).await {
+                Ok(Ok(has_gone_off)) => is_off = has_gone_off,
+                Ok(Err(why)) => return Outcome::Unreachable(why),
+                Err(_elapsed) => break,
+            }
+        }
+        if !is_off && !self.helps(takeover) {
+            return Outcome::Useless;
+        }
+        let action = fencer.consensus.read(|state| state.fence_action(self.peer));
+        if action.is_none() || !is_wanted() {
+            return Outcome::Ended;
+        }
+        let by = fencer.consensus.read(|state| format!("agent@{}", state.name_of(fencer.me)));
+        match takeover.attempt(action, by, is_wanted).await {
+            Err(failure) if is_wanted() => Outcome::Failed(failure.to_string()),
+            Ok(_) | Err(_) => Outcome::Ended,
+        }
+    }
+
+    fn helps<P: Platform>(&self, takeover: &Takeover<P>) -> bool {
+        let lease = takeover.view.get().local.lease;
+        let dead = DeadInterfaces::new(&lease.dead_interfaces);
+        let Ok(mut whole) = takeover.fencer.consensus.whole_log() else { return false };
+        // A takeover discards the reports, which the peer could otherwise never withdraw.
+        Arc::make_mut(&mut whole).peer_reports.clear();
+        whole.fencing_helps(takeover.fencer.me, self.peer, &dead, lease.is_live())
+    }
+}
+
+/// The further wait of a node that is `late` for its first turn. The nodes' turns alternate, one `fence_delay` apart, and a
+/// command is sent only early in a turn. A retry at any other time could coincide with the peer's attempt.
+fn until_own_turn(late: Duration, fence_delay: Duration) -> Duration {
+    let round = fence_delay * 2;
+    let Some(into_round) = Millis::from(late).0.checked_rem(Millis::from(round).0).map(Duration::from_millis) else {
+        return Duration::ZERO;
+    };
+    let is_early = into_round <= STATUS_USUALLY_WITHIN.max(fence_delay / 3);
+    if is_early { Duration::ZERO } else { round.saturating_sub(into_round) }
+}
+
+/// The answer of the first fence level that responds. A peer whose agent responds is not off.
+async fn is_off_now<P: Platform>(fencer: &Fencer<P>, peer: NodeId) -> Result<bool, String> {
+    let (name, devices) = fencer.devices(peer).ok_or("the node has no fence device")?;
+    let ask = async |level: &[LeveledDevice]| {
+        if let Some(why) = fencer.consensus.read(|state| state.distrust(peer, level)) {
+            return Err(why);
+        }
+        let status = combine(level, FenceVerb::Status, fencer.query(level, &name, FenceVerb::Status).await);
+        let is_off = status.expect(FenceVerb::Status.word(), CODE_OFF).is_ok();
+        if is_off { Ok(true) } else { status.expect(FenceVerb::Status.word(), CODE_ON).map(|()| false) }
+    };
+    let levels: Vec<_> = by_level(&devices).map(|level| ask(level).boxed()).collect();
+    let (is_off, _) = select_ok(levels).await.map_err(|why| format!("cannot fence {name}: {why}"))?;
+    Ok(is_off && fencer.ask(peer, &AgentRequest::Waits, ANSWER_WITHIN).await.is_err())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_attempts_of_the_two_nodes_never_coincide() {
+        let fence_delay = Duration::from_secs(10);
+        let lateness = || (0..600).map(|tenths| Duration::from_millis(100 * tenths));
+        let sent = |first_turn: Duration, late: Duration| first_turn + late + until_own_turn(late, fence_delay);
+        for (first, second) in lateness().flat_map(|first| lateness().map(move |second| (first, second))) {
+            let apart = sent(Duration::ZERO, first).abs_diff(sent(fence_delay, second));
+            assert!(apart >= Duration::from_millis(6600), "{first:?} and {second:?} late: {apart:?} apart");
+        }
+    }
+
+    #[test]
+    fn a_punctual_attempt_does_not_wait() {
+        for fence_delay in [0, 1, 10, 600].map(Duration::from_secs) {
+            assert_eq!(until_own_turn(STATUS_USUALLY_WITHIN, fence_delay), Duration::ZERO);
+        }
+    }
+}

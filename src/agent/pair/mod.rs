@@ -1,0 +1,178 @@
+//! Two-node mode: notices that the peer is missing, and decides when to continue without it (docs/internals/two-nodes.md).
+//!
+//! - `peer_watch`: decides when to fence the peer. `auto_fence`: one attempt. `takeover`: continues without the peer.
+//! - `sole_voter`: finds a peer that runs on its own too.
+
+mod auto_fence;
+mod peer_watch;
+mod sole_voter;
+mod takeover;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+
+use self::auto_fence::Outcome;
+use self::peer_watch::PeerWatch;
+use self::sole_voter::{AbsentPeer, Found};
+pub(crate) use self::takeover::Takeover;
+use super::Agent;
+use super::context::{Context, Pass};
+use super::keeper::KeeperConnection;
+use super::platform::Platform;
+use super::view::Published;
+use crate::engine::{LogIndex, NodeId, SessionId, VoterTime};
+
+/// A leader that was last heard this long ago counts as absent, and a node is alone once that has lasted as long again.
+const LEADER_MISSED_AFTER: Duration = Duration::from_secs(1);
+/// How long a keeper that is shutting down stays up so that the node can give up its vote.
+const DEMOTION_WITHIN: Duration = Duration::from_secs(30);
+/// The shortest time between two syncs of the commit mark, unless the mode changes.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) enum PairEvent {
+    /// A probe of the peer's keeper has ended.
+    KeeperProbed { answered: bool },
+    /// A probe of the absent peer's cluster port has ended.
+    AbsentPeerProbed(Found),
+    /// An automatic takeover has ended.
+    TakeoverEnded(Outcome),
+}
+
+pub(crate) struct Pair<P: Platform> {
+    cx: Arc<Context<P>>,
+    takeover: Takeover<P>,
+    leaderless_since: Option<VoterTime>,
+    /// This node needs its peer for quorum, and has no contact with it.
+    is_alone: bool,
+    /// The latest session of this boot, in two-node mode (P4).
+    registered: Option<SessionId>,
+    /// The last applied entry when the commit mark was synced, and the time of that sync.
+    synced: LogIndex,
+    synced_at: Option<VoterTime>,
+    /// When a shutdown began to wait for the demotion.
+    demotion_awaited: Option<VoterTime>,
+    peer_watch: PeerWatch,
+    absent_peer: AbsentPeer,
+}
+
+impl<P: Platform> Pair<P> {
+    pub(crate) fn new(cx: Arc<Context<P>>, takeover: Takeover<P>) -> Self {
+        let own = (cx.consensus.identity().cluster, cx.me);
+        let recorded = cx.platform.recorded_session().filter(|(cluster, node, _)| (*cluster, *node) == own);
+        Self {
+            cx,
+            takeover,
+            leaderless_since: None,
+            is_alone: false,
+            registered: recorded.map(|(_, _, session)| session),
+            synced: LogIndex(0),
+            synced_at: None,
+            demotion_awaited: None,
+            peer_watch: PeerWatch::default(),
+            absent_peer: AbsentPeer::default(),
+        }
+    }
+
+    pub(crate) fn handle(&mut self, event: PairEvent) {
+        match event {
+            PairEvent::KeeperProbed { answered } => self.peer_watch.keeper_probed(answered),
+            PairEvent::AbsentPeerProbed(found) => self.absent_peer_probed(found),
+            PairEvent::TakeoverEnded(outcome) => self.peer_watch.attempt_ended(outcome, self.cx.now()),
+        }
+    }
+
+    pub(crate) fn keeper_attached(&mut self) {
+        self.demotion_awaited = None;
+    }
+
+    pub(crate) fn advance(&mut self, pass: &Pass, keeper: &KeeperConnection<P>) {
+        let is_pair = self.cx.read(|state| state.peer_of(self.cx.me).is_some());
+        let is_leaderless = !pass.raft.has_leader_contact(LEADER_MISSED_AFTER);
+        self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(pass.now));
+        self.is_alone =
+            is_pair && self.leaderless_since.is_some_and(|since| pass.now.since(since) >= LEADER_MISSED_AFTER);
+        let registered = if is_pair {
+            keeper.lease().and_then(|lease| lease.session).or(self.registered)
+        } else {
+            // Until it is current, an agent may not have applied the entry that turned the mode on.
+            self.registered.filter(|_| !pass.is_current)
+        };
+        if registered != self.registered {
+            self.registered = registered;
+            let cluster = self.cx.consensus.identity().cluster;
+            self.cx.platform.record_session(registered.map(|session| (cluster, self.cx.me, session)));
+        }
+        self.watch_absent_peer(pass, keeper);
+        self.sync_state(pass.now);
+    }
+
+    /// Makes the applied state of a pair durable. After a crash, there may be no peer to confirm the last entries.
+    fn sync_state(&mut self, now: VoterTime) {
+        let mode = self.cx.read(|state| state.two_node);
+        let applied = self.cx.read(|state| state.applied);
+        let is_due = applied > self.synced && self.synced_at.is_none_or(|at| now.since(at) >= SYNC_INTERVAL);
+        if mode.changed > self.synced || (mode.on && is_due) {
+            self.synced = applied;
+            self.synced_at = Some(now);
+            self.cx.consensus.sync_commit_mark();
+        }
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.is_alone
+    }
+
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.leaderless_since.is_some()
+    }
+
+    /// Whether the applied state is enough to supervise packages. The peer can have committed nothing that this node's log lacks,
+    /// and the keeper refuses every token that this node has released.
+    pub(crate) fn may_supervise_alone(&self, pass: &Pass, keeper: &KeeperConnection<P>) -> bool {
+        let session = keeper.session();
+        let voters = std::slice::from_ref(&pass.raft.voters);
+        self.is_alone && self.cx.read(|state| state.check_current(self.cx.me, session, voters).is_ok())
+    }
+
+    /// Whether the keeper's shutdown must wait until this node has given up its vote (P2).
+    pub(crate) fn awaits_demotion(&mut self, now: VoterTime, keeper: &KeeperConnection<P>) -> bool {
+        let since = *self.demotion_awaited.get_or_insert(now);
+        let unresponsive = keeper.reported_unresponsive();
+        let is_possible =
+            keeper.session().is_some() && self.cx.read(|state| state.awaits_demotion(self.cx.me, &unresponsive));
+        is_possible && now.since(since) < DEMOTION_WITHIN
+    }
+
+    /// See [`Takeover::pending_power_off`].
+    pub(crate) fn pending_power_off(&self, reported: Option<NodeId>, now: VoterTime) -> Option<NodeId> {
+        self.takeover.pending_power_off(reported, now)
+    }
+
+    pub(crate) fn publish(&self, view: &mut Published) {
+        view.peer_overdue = self.peer_watch.overdue();
+        view.peer_warning = self.absent_peer.warning().or_else(|| self.peer_watch.warning());
+        view.is_split = matches!(self.absent_peer, AbsentPeer::Split { .. });
+        view.registered = self.registered;
+    }
+}
+
+impl<P: Platform> Agent<P> {
+    /// Keeps a pair's node running on a full disk, because its peer could not take over. Does not return in that case, but has
+    /// the agent restarted once there is room.
+    pub(crate) async fn outlast_full_disk(&self) {
+        if !self.consensus.is_disk_full() || !self.consensus.read(|state| state.votes_in_pair(self.me)) {
+            return;
+        }
+        tracing::warn!("this node's packages keep running; the agent restarts by itself once the disk has room");
+        loop {
+            P::Rt::sleep(ROOM_POLL_INTERVAL).await;
+            if self.platform.has_room().await {
+                self.takeover.request_restart();
+            }
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Decides when to fence the peer of a pair. Only availability depends on these decisions.
+
+use std::time::Duration;
+
+use super::auto_fence::{Attempt, Outcome};
+use super::{Pair, PairEvent};
+use crate::agent::context::{MAJORITY_WITHIN, Pass};
+use crate::agent::event_loop::Event;
+use crate::agent::keeper::KeeperConnection;
+use crate::agent::platform::Platform;
+use crate::engine::two_node::SILENCE_MIN;
+use crate::engine::{NodeId, State, VoterTime, fence};
+use crate::keeper_protocol::{Op, OperationOutcome};
+use crate::raft::Unfit;
+
+/// How often the power of a peer that is not worth fencing is checked.
+const USELESS_RETRY: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct PeerWatch {
+    /// When this loop first missed the peer's keeper, and a leader. The times of their last messages would make a node
+    /// that resumes from a pause fence a healthy peer.
+    keeper_missed: Option<VoterTime>,
+    leader_missed: Option<VoterTime>,
+    probed: Option<VoterTime>,
+    /// The peer's keeper did not answer the last probe.
+    ignores_probes: bool,
+    /// Since when the peer has been due for fencing.
+    overdue: Option<VoterTime>,
+    is_fencing: bool,
+    failures: u32,
+    retry_at: Option<VoterTime>,
+    /// The result of the last attempt.
+    outcome: Option<Outcome>,
+}
+
+impl PeerWatch {
+    pub(super) fn overdue(&self) -> Option<VoterTime> {
+        self.overdue
+    }
+
+    pub(super) fn keeper_probed(&mut self, answered: bool) {
+        self.ignores_probes = !answered;
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        match self.outcome.as_ref()? {
+            Outcome::Ended => None,
+            Outcome::Useless => Some(
+                "the other node is not fenced automatically, because this node could not run any of its packages. The takeover \
+                 waits until that node is powered off"
+                    .to_owned(),
+            ),
+            Outcome::Unreachable(why) | Outcome::Failed(why) => {
+                Some(format!("automatic takeover failed, and is retried: {why}"))
+            }
+        }
+    }
+
+    pub(super) fn attempt_ended(&mut self, outcome: Outcome, now: VoterTime) {
+        self.is_fencing = false;
+        match &outcome {
+            Outcome::Ended => {}
+            Outcome::Useless => self.retry_at = Some(now + USELESS_RETRY),
+            Outcome::Unreachable(why) | Outcome::Failed(why) => {
+                tracing::warn!("automatic takeover failed: {why}");
+                self.retry_at = Some(now + fence::BACKOFF.nth(self.failures));
+                self.failures = self.failures.saturating_add(1);
+            }
+        }
+        self.outcome = Some(outcome);
+    }
+}
+
+impl<P: Platform> Pair<P> {
+    /// Begins an automatic takeover if one is due.
+    pub(crate) fn fence_if_due(
+        &mut self,
+        pass: &Pass,
+        keeper: &KeeperConnection<P>,
+        has_unanswered_pings: impl FnOnce() -> bool,
+    ) {
+        let peer = self.overdue_peer(pass, keeper);
+        let watch = &mut self.peer_watch;
+        let Some(peer) = peer else {
+            watch.overdue = None;
+            watch.failures = 0;
+            watch.retry_at = None;
+            watch.outcome = None;
+            return;
+        };
+        let overdue = *watch.overdue.get_or_insert(pass.now);
+        if watch.is_fencing || watch.retry_at.is_some_and(|at| pass.now < at) {
+            return;
+        }
+        watch.is_fencing = true;
+        // The task is cancelled unless the view shows this outage.
+        self.takeover.view.set_peer_overdue(overdue);
+        let has_network_fault =
+            keeper.lease().is_some_and(|lease| !lease.dead_interfaces.is_empty()) || has_unanswered_pings();
+        let delay = self.cx.read(|state| state.fence_delay_of(self.cx.me, peer, has_network_fault));
+        let was_unreachable = matches!(watch.outcome, Some(Outcome::Unreachable(_)));
+        let attempt = Attempt { peer, delay, overdue, was_unreachable };
+        let takeover = self.takeover.clone();
+        self.cx.spawn("automatic takeover", |cx| async move {
+            cx.send(Event::Pair(PairEvent::TakeoverEnded(attempt.run(&takeover).await)));
+        });
+    }
+
+    /// The peer, if its keeper or its agent has been unresponsive for too long and this node may fence it.
+    fn overdue_peer(&mut self, pass: &Pass, keeper: &KeeperConnection<P>) -> Option<NodeId> {
+        let now = pass.now;
+        let Some(peer) = self.fenceable_peer(pass, keeper) else {
+            self.peer_watch.keeper_missed = None;
+            self.peer_watch.leader_missed = None;
+            return None;
+        };
+        let session = self.cx.read(|state| state.session_of(peer));
+        self.probe_peer(peer, now);
+        let is_silent = session.is_some_and(|session| {
+            keeper.unresponsive_sessions().contains_key(&session) || self.peer_watch.ignores_probes
+        });
+        let is_leaderless = !pass.raft.has_leader_contact(MAJORITY_WITHIN);
+        let keeper_limit = self.cx.ttl().max(SILENCE_MIN);
+        let agent_limit = if session.is_some() { self.cx.platform.agent_grace() } else { keeper_limit };
+        let lasts = |since: &mut Option<VoterTime>, holds: bool, limit: Duration| {
+            *since = holds.then(|| since.unwrap_or(now));
+            since.is_some_and(|since| now.since(since) >= limit)
+        };
+        let keeper_is_lost = lasts(&mut self.peer_watch.keeper_missed, is_silent, keeper_limit);
+        let agent_is_lost = lasts(&mut self.peer_watch.leader_missed, is_leaderless, agent_limit);
+        (keeper_is_lost || agent_is_lost).then_some(peer)
+    }
+
+    /// A peer that cannot receive still sends heartbeats, but misses this node's. The probe makes both nodes notice such a
+    /// fault together; otherwise the fence delay would not keep their attempts apart.
+    fn probe_peer(&mut self, peer: NodeId, now: VoterTime) {
+        if self.peer_watch.probed.is_some_and(|at| now.since(at) < PROBE_INTERVAL) {
+            return;
+        }
+        self.peer_watch.probed = Some(now);
+        self.cx.spawn("peer probe", |cx| async move {
+            if let OperationOutcome::Reached(reached) = cx.keeper_host.execute(Op::Reach { nodes: vec![peer] }).await {
+                cx.send(Event::Pair(PairEvent::KeeperProbed { answered: reached.contains_key(&peer) }));
+            }
+        });
+    }
+
+    /// The peer, if this node needs its vote, and is healthy and current. The attempt makes the binding check.
+    fn fenceable_peer(&self, pass: &Pass, keeper: &KeeperConnection<P>) -> Option<NodeId> {
+        let cx = &self.cx;
+        let is_exiting = keeper.is_leaving() || self.takeover.has_stopped_raft();
+        if is_exiting || keeper.is_unresponsive(pass.now) || !cx.read(|state| state.fences_automatically(cx.me)) {
+            return None;
+        }
+        let session = keeper.present()?.lease.session;
+        // Every commit leaves a node behind for a moment, which must neither delay nor cancel an attempt.
+        if matches!(cx.consensus.fit(), Err(Unfit::Failed { .. } | Unfit::Stalled(_))) {
+            return None;
+        }
+        let voters = &pass.raft.voters;
+        let peer_in = |state: &State| {
+            state.check_current(cx.me, session, std::slice::from_ref(voters)).ok()?;
+            state.voting_peer_of(cx.me, voters)
+        };
+        cx.read(peer_in).or_else(|| {
+            // The peer may have failed before confirming the entries that restored this node's vote.
+            let may_be_current = voters.len() == 2 && session.is_some();
+            peer_in(&may_be_current.then(|| cx.consensus.apply_whole_log())?.ok()?.state)
+        })
+    }
+}

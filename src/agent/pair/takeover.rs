@@ -1,0 +1,232 @@
+//! Takes over from the peer in two-node mode, without quorum (docs/internals/two-nodes.md, P4 to P7).
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{Either, join, join_all, select};
+use openraft::AsyncRuntime;
+
+use crate::agent::Agent;
+use crate::agent::fencing::Fencer;
+use crate::agent::platform::Platform;
+use crate::agent::tasks::Tasks;
+use crate::agent::view::LocalView;
+use crate::api::backend::BackendError;
+use crate::engine::apply::{PeerOff, take_over};
+use crate::engine::fence::FenceAction;
+use crate::engine::fence::call::FenceSaid;
+use crate::engine::fence::levels::attempt_limit;
+use crate::engine::two_node::Registration;
+use crate::engine::{LogIndex, NodeId, SessionId, State, VoterTime};
+use crate::package::{IpResource, Resource};
+use crate::raft::applied::AppliedState;
+
+/// One lease covers all of a node's addresses, so a sample shows whether it is serving.
+const ADDRESSES_PROBED_MAX: usize = 16;
+const CANCEL_WITHIN: Duration = Duration::from_millis(50);
+
+/// Runs takeovers. Several attempts can overlap, so that a hung fence device does not block the operator.
+#[derive(Clone)]
+pub(crate) struct Takeover<P: Platform> {
+    pub(crate) fencer: Fencer<P>,
+    pub(crate) view: LocalView,
+    tasks: Tasks,
+    has_stopped_raft: Arc<AtomicBool>,
+    /// The node for which a power-off was last sent, and until when its device may execute that.
+    power_off: Arc<Mutex<Option<(NodeId, VoterTime)>>>,
+    /// Closed when the agent must restart. The `Arc` keeps [`Agent`] `Unpin`, which a receiver is not.
+    restart: Arc<(async_channel::Sender<()>, async_channel::Receiver<()>)>,
+}
+
+impl<P: Platform> Agent<P> {
+    /// Returns once a takeover has stopped Raft, or a pair's full disk has room again. The caller must shut this agent down and start another.
+    #[doc(hidden)]
+    pub async fn restart_required(&self) {
+        let _ = self.takeover.restart.1.recv().await;
+    }
+}
+
+impl<P: Platform> Takeover<P> {
+    pub(crate) fn new(fencer: Fencer<P>, view: LocalView, tasks: Tasks) -> Self {
+        Self {
+            fencer,
+            view,
+            tasks,
+            has_stopped_raft: Arc::default(),
+            power_off: Arc::default(),
+            restart: Arc::new(async_channel::bounded(1)),
+        }
+    }
+
+    pub(crate) fn has_stopped_raft(&self) -> bool {
+        self.has_stopped_raft.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn request_restart(&self) {
+        self.restart.0.close();
+    }
+
+    /// The node that an earlier command may still power off. `reported` is the log's record, which a previous agent may have left.
+    pub(crate) fn pending_power_off(&self, reported: Option<NodeId>, now: VoterTime) -> Option<NodeId> {
+        let mut sent = self.power_off();
+        if let (None, Some(node)) = (*sent, reported) {
+            *sent = Some((node, now + self.device_timeout(node)));
+        }
+        sent.filter(|(_, until)| now < *until).map(|(node, _)| node)
+    }
+
+    fn power_off(&self) -> MutexGuard<'_, Option<(NodeId, VoterTime)>> {
+        self.power_off.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn device_timeout(&self, node: NodeId) -> Duration {
+        let devices = self.fencer.consensus.read(|state| state.fence_topology(node));
+        devices.iter().map(|one| one.device.timeout.duration()).max().unwrap_or_default()
+    }
+
+    /// Powers the peer off. The fence agent is killed as soon as `is_wanted` no longer holds.
+    async fn cut_power(&self, peer: NodeId, is_wanted: impl Fn() -> bool, is_current: impl Fn() -> bool) -> FenceSaid {
+        let Fencer { platform, consensus, .. } = &self.fencer;
+        let limit = consensus.read(|state| attempt_limit(&state.fence_topology(peer)));
+        *self.power_off() = Some((peer, platform.now() + limit.duration()));
+        let cancelled = async {
+            while is_wanted() {
+                P::Rt::sleep(CANCEL_WITHIN).await;
+            }
+        };
+        let command = self.fencer.cut_power(peer, FenceAction::Off, || is_wanted() && is_current());
+        let result = match select(pin!(command), pin!(cancelled)).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => {
+                tracing::warn!("cancelled the fencing attempt, because the other node responds again");
+                FenceSaid::Failed { why: "the attempt was cancelled".to_owned() }
+            }
+        };
+        *self.power_off() = Some((peer, platform.now() + self.device_timeout(peer)));
+        result
+    }
+
+    /// Runs an operator's attempt in a task, so that a client that disconnects cannot leave Raft stopped.
+    pub(crate) async fn request(&self, action: Option<FenceAction>, by: String) -> Result<LogIndex, BackendError> {
+        let takeover = self.clone();
+        let (finished, outcome) = async_channel::bounded(1);
+        self.tasks.spawn::<P::Rt>("takeover", async move {
+            let _ = finished.try_send(takeover.attempt(action, by, || true).await);
+        });
+        outcome.recv().await.map_err(|_| BackendError::Unknown("the agent is stopping".to_owned()))?
+    }
+
+    /// Takes over after powering the peer off or, without an `action`, on the operator's word. Fencing is cancelled
+    /// once `is_wanted` no longer holds. Returns the index of the takeover.
+    pub(crate) async fn attempt(
+        &self,
+        action: Option<FenceAction>,
+        by: String,
+        is_wanted: impl Fn() -> bool + Send + Sync,
+    ) -> Result<LogIndex, BackendError> {
+        let Fencer { me, platform, consensus, .. } = &self.fencer;
+        let before = consensus.apply_whole_log().map_err(|e| store_failed(&e))?;
+        let peer = self.check_current(&before)?;
+        let (name, registration) = (before.state.name_of(peer), before.state.registration_of(peer));
+        let recheck = || self.recheck(&consensus.apply_whole_log().map_err(|e| store_failed(&e))?, registration);
+        if action.is_some() {
+            tracing::warn!("fencing node {name}, to continue alone");
+            let result = self.cut_power(peer, is_wanted, || recheck().is_ok()).await;
+            let result = result.expect(FenceAction::Off.word(), 0);
+            result.map_err(|why| BackendError::Unknown(format!("cannot fence {name}: {why}")))?;
+        }
+        if let Some(sign) = self.sign_of_life(&before.state, peer, action.is_none()).await {
+            return Err(match action {
+                None => BackendError::Refused(format!(
+                    "{name} is not powered off: {sign}; nothing was changed. Power it off, then run `pkgctl fence \
+                     confirm {name}` again"
+                )),
+                Some(_) => BackendError::Unknown(format!(
+                    "the fence device reports that {name} is off, but {sign}; check that it controls the right machine"
+                )),
+            });
+        }
+        // Only the check after the freeze is binding. This one avoids a needless restart.
+        recheck()?;
+        if self.has_stopped_raft.swap(true, Ordering::SeqCst) {
+            return Err(BackendError::Unknown("another takeover is in progress; see `pkgctl status`".to_owned()));
+        }
+        let result = self.commit(PeerOff { me: *me, peer, action, wall: platform.wall(), by }, registration).await;
+        match &result {
+            Ok(_) => tracing::warn!("{name} is off: restarting the agent as the only voter"),
+            Err(why) => tracing::warn!("the takeover was abandoned: {why}; restarting the agent"),
+        }
+        self.request_restart();
+        result
+    }
+
+    /// P6 and P7.
+    async fn commit(&self, proof: PeerOff, registration: Registration) -> Result<LogIndex, BackendError> {
+        let consensus = &self.fencer.consensus;
+        let mut whole = consensus.freeze().await.map_err(|e| store_failed(&e))?;
+        self.recheck(&whole, registration)?;
+        take_over(Arc::make_mut(&mut whole.state), proof);
+        let index = whole.state.applied;
+        consensus.continue_alone(whole.state, whole.head.membership).await.map_err(|e| store_failed(&e))?;
+        Ok(index)
+    }
+
+    /// P4. Returns the peer.
+    fn check_current(&self, whole: &AppliedState) -> Result<NodeId, BackendError> {
+        // A store that was restored under a running keeper can lack that keeper's session.
+        let registered = self.view.get().registered.filter(|session: &SessionId| session.0 <= whole.state.applied.0);
+        whole.state.check_current(self.fencer.me, registered, &whole.head.membership.configs).map_err(|why| {
+            BackendError::Refused(format!(
+                "cannot take over: {why}, so the other node may have newer data; nothing was changed. Bring the other \
+                 node back; if it cannot return, see docs/guides/standalone.md"
+            ))
+        })
+    }
+
+    /// P6: a peer that has registered may have booted after it was seen to be off.
+    fn recheck(&self, whole: &AppliedState, before: Registration) -> Result<(), BackendError> {
+        let peer = self.check_current(whole)?;
+        if whole.state.registration_of(peer) == before {
+            return Ok(());
+        }
+        let name = whole.state.name_of(peer);
+        Err(BackendError::Refused(format!("did not take over: {name} was in contact meanwhile; see `pkgctl status`")))
+    }
+
+    /// Evidence that the peer is running. Heartbeats count only for a confirmation, because the keeper may not yet have
+    /// missed those of a node that was just fenced.
+    async fn sign_of_life(&self, state: &State, peer: NodeId, heeds_heartbeats: bool) -> Option<String> {
+        let (platform, node) = (&self.fencer.platform, state.nodes.get(&peer)?);
+        let own = [&node.address].into_iter().chain(&node.links).map(|address| async move {
+            platform.host_answers(*address).await.then(|| format!("it responds at {}", address.ip()))
+        });
+        let floating = floating_addresses(state, peer).into_iter().map(|(ip, uses_arp)| async move {
+            let address = ip.address;
+            platform.address_answers(ip, uses_arp).await.then(|| format!("its floating address {address} responds"))
+        });
+        let (own, floating) = (own.collect::<Vec<_>>(), floating.collect::<Vec<_>>());
+        let (own, floating) = join(join_all(own), join_all(floating)).await;
+        let is_renewing = state.session_of(peer).is_some_and(|session| {
+            let is_known = self.fencer.consensus.read(|applied| applied.sessions.contains_key(&session));
+            is_known && !self.view.get().local.silent.contains(&session)
+        });
+        let heartbeats = (heeds_heartbeats && is_renewing).then(|| "its heartbeats still arrive".to_owned());
+        own.into_iter().chain(floating).flatten().next().or(heartbeats)
+    }
+}
+
+/// Some addresses of the node's packages, each with whether it is announced by ARP or neighbour discovery.
+fn floating_addresses(state: &State, node: NodeId) -> Vec<(IpResource, bool)> {
+    let owned = state.packages.values().filter(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
+    let address = |resource: &Resource| {
+        let uses_arp = resource.kind.ip_options().is_none_or(|options| options.announce.is_arp());
+        Some((resource.kind.hold().address()?.clone(), uses_arp))
+    };
+    owned.flat_map(|entry| &entry.definition.resources).filter_map(address).take(ADDRESSES_PROBED_MAX).collect()
+}
+
+fn store_failed(error: &std::io::Error) -> BackendError {
+    BackendError::Fatal(format!("cannot take over, because this node's store has failed: {error}"))
+}

@@ -1,0 +1,44 @@
+//! Reads a package's log for clients. Each node masks its own log, because only it knows the secrets in its files.
+
+use std::io;
+use std::path::Path;
+
+use crate::agent::Agent;
+use crate::agent::platform::Platform;
+use crate::api::routes::read_log;
+use crate::api::types::{LogPart, LogWindow};
+use crate::engine::redact::Redactor;
+use crate::package::PackageName;
+
+impl<P: Platform> Agent<P> {
+    /// Offsets refer to the file, which is unchanged.
+    pub(crate) async fn masked_log(&self, package: &PackageName, window: LogWindow) -> io::Result<LogPart> {
+        let path = self.platform.log_file(package);
+        let part = read_log(Path::new(&path), window).await?;
+        if part.bytes.is_empty() {
+            return Ok(part);
+        }
+        let mut redactor = self.consensus.read(|state| Redactor::for_log(state, package));
+        for file in redactor.files() {
+            if let Ok(text) = self.platform.read_secret(&file, true).await {
+                redactor.add_secret(&text);
+            }
+        }
+        // The window can begin or end within a secret.
+        let margin = redactor.longest() as u64;
+        let start = part.next.saturating_sub(part.bytes.len() as u64);
+        let before = read_range(&path, start.saturating_sub(margin), margin.min(start)).await?;
+        let after = read_range(&path, part.next, margin).await?;
+        let window = before.len()..before.len() + part.bytes.len();
+        Ok(LogPart { next: part.next, bytes: redactor.mask(&[before, part.bytes, after].concat(), window) })
+    }
+}
+
+async fn read_range(path: &str, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+    if length == 0 {
+        return Ok(Vec::new());
+    }
+    let mut bytes = read_log(Path::new(path), LogWindow { offset: Some(offset), tail: None }).await?.bytes;
+    bytes.truncate(usize::try_from(length).unwrap_or(usize::MAX));
+    Ok(bytes)
+}

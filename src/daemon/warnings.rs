@@ -1,0 +1,34 @@
+//! The current problems of the agent's background tasks, for `status` and the agent's log.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    Sampling,
+    Limit,
+    Sending,
+    /// The task with this name has crashed.
+    Crash(&'static str),
+}
+
+/// At most one warning per topic. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Warnings(Arc<Mutex<BTreeMap<Topic, String>>>);
+
+impl Warnings {
+    /// Sets or clears a topic's warning, and logs it when it appears.
+    pub(super) fn set(&self, topic: Topic, warning: Option<String>) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = all.remove(&topic).is_none();
+        all.extend(warning.clone().map(|warning| (topic, warning)));
+        drop(all);
+        if let Some(warning) = warning.filter(|_| is_new) {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    pub(super) fn all(&self) -> Vec<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+    }
+}
