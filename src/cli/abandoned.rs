@@ -47,7 +47,8 @@ mod tests {
 
     #[tokio::test]
     async fn returns_only_after_both_pipes_are_closed() {
-        let ((input, mut types), (reads, output)) = (pipe().unwrap(), pipe().unwrap());
+        let (input, mut types) = pipe().unwrap();
+        let (reads, output) = pipe().unwrap();
         let gone = abandoned(input.as_fd(), output.as_fd());
         tokio::pin!(gone);
         types.write_all(b"unread").unwrap();

@@ -224,10 +224,13 @@ mod tests {
     #[test]
     fn a_link_in_a_node_directory_selects_that_node() {
         let dir = tempfile::tempdir().unwrap();
-        let (conf, below) = (dir.path().join("conf"), dir.path().join("pkg"));
-        [&conf, &below].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
+        let conf = dir.path().join("conf");
+        let below = dir.path().join("pkg");
+        std::fs::create_dir(&conf).unwrap();
+        std::fs::create_dir(&below).unwrap();
         std::fs::write(conf.join("cluster_nodes"), "n1").unwrap();
-        let (root, link) = (dir.path().display(), dir.path().join("lite-raft-client"));
+        let root = dir.path().display();
+        let link = dir.path().join("lite-raft-client");
         let boot = dir.path().join("lite-raft").display().to_string();
         assert_eq!(spelled(&format!("{boot} secret")), format!("{boot} --root {root} cluster secret"));
         assert_eq!(spelled(&format!("{boot} first-boot")), format!("{boot} first-boot"), "no node lives there yet");

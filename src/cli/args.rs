@@ -292,7 +292,9 @@ mod tests {
             crate::cli::replica::EXAMPLES,
         ]
         .join("\n");
-        all.lines().for_each(|line| assert!(line.chars().count() <= 80, "{line}"));
+        for line in all.lines() {
+            assert!(line.chars().count() <= 80, "{line}");
+        }
         let whole = all.replace(" \\\n      ", " ");
         let examples: Vec<&str> = whole.lines().filter_map(|line| line.strip_prefix("  pkgctl ")).collect();
         assert!(examples.len() > 20, "{examples:?}");

@@ -41,7 +41,9 @@ pub async fn check(client: &Client, out: &Out, verb: &CheckArgs) -> Result<(), F
     };
     let name = &loaded.definition.name;
     let nodes = request_checks(client, name, loaded.is_new.then_some(&loaded.definition)).await?;
-    warnings(&nodes).iter().for_each(|warning| out.say(warning));
+    for warning in &warnings(&nodes) {
+        out.say(warning);
+    }
     let findings = locate_findings(&loaded.shown, &loaded.text, &nodes);
     if let Some(problems) = &findings.problems {
         out.say(&problems.to_string());
@@ -166,7 +168,9 @@ fn judge(out: &Out, name: &PackageName, (shown, text): (&str, &str), nodes: Vec<
         }
     }
     let findings = locate_findings(shown, text, &nodes);
-    warnings(&nodes).iter().for_each(|warning| out.progress(warning));
+    for warning in &warnings(&nodes) {
+        out.progress(warning);
+    }
     let lacking = nodes.iter().filter(|node| !node.findings.is_empty()).cloned().collect();
     let Some(problems) = findings.problems else { return CheckOutcome { lacking, ..CheckOutcome::default() } };
     let refused =

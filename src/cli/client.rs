@@ -237,7 +237,8 @@ impl Client {
 
     /// The agents, beginning with the one that answered last.
     fn order(&self) -> impl Iterator<Item = usize> {
-        let (count, first) = (self.endpoints.ways.len(), self.current.load(Ordering::Relaxed));
+        let count = self.endpoints.ways.len();
+        let first = self.current.load(Ordering::Relaxed);
         (0..count).map(move |step| (first + step) % count)
     }
 
@@ -423,7 +424,8 @@ mod tests {
 
     /// A mock agent that records each request and sends the next of `answers`. `None` closes the connection instead.
     fn agent(path: &Path, answers: Vec<Option<&'static str>>, requests: &Arc<Mutex<Vec<String>>>) {
-        let (listener, requests) = (UnixListener::bind(path).unwrap(), requests.clone());
+        let listener = UnixListener::bind(path).unwrap();
+        let requests = requests.clone();
         tokio::spawn(async move {
             for answer in answers {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -439,7 +441,8 @@ mod tests {
 
     fn client(paths: &[&Path]) -> Client {
         let ways = paths.iter().map(|path| Way::Socket(path.to_path_buf())).collect();
-        let (endpoints, places) = (Endpoints { ways, one_named: false }, Places::under(None));
+        let endpoints = Endpoints { ways, one_named: false };
+        let places = Places::under(None);
         Client { endpoints, current: Arc::default(), after_change: false, out: Out::new(true), places }
     }
 
@@ -461,8 +464,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_lost_idempotent_change_is_retried_on_another_agent_with_the_same_key() {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
-        let (one, two, none) = (dir.path().join("1"), dir.path().join("2"), dir.path().join("none"));
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Arc::default();
+        let one = dir.path().join("1");
+        let two = dir.path().join("2");
+        let none = dir.path().join("none");
         agent(&one, vec![None], &requests);
         agent(&two, vec![Some(OK)], &requests);
         let answer = client(&[&none, &one, &two]).send(named()).await.unwrap();
@@ -474,7 +480,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_idempotent_change_is_retried_until_the_only_agent_responds() {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Arc::default();
         let one = dir.path().join("1");
         agent(&one, vec![None, None, Some(OK)], &requests);
         assert_eq!(client(&[&one]).send(named()).await.unwrap().status, 200);
@@ -483,8 +490,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_without_an_idempotency_key_is_not_retried_after_a_lost_response() {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
-        let (one, two) = (dir.path().join("1"), dir.path().join("2"));
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Arc::default();
+        let one = dir.path().join("1");
+        let two = dir.path().join("2");
         agent(&one, vec![None], &requests);
         agent(&two, vec![Some(OK)], &requests);
         let failed = client(&[&one, &two]).send(Call::new(Method::POST, "/x")).await.unwrap_err();
@@ -493,8 +502,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_without_a_leader_is_skipped_and_the_last_responder_is_tried_first() {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
-        let (one, two) = (dir.path().join("1"), dir.path().join("2"));
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Arc::default();
+        let one = dir.path().join("1");
+        let two = dir.path().join("2");
         agent(&one, vec![Some(NO_LEADER)], &requests);
         agent(&two, vec![Some(OK), Some(OK)], &requests);
         let client = client(&[&one, &two]);
@@ -506,7 +517,8 @@ mod tests {
 
     #[tokio::test]
     async fn queries_after_a_change_are_retried_through_elections_and_agent_restarts() {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Arc::default());
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Arc::default();
         let one = dir.path().join("1");
         agent(&one, vec![Some(NO_LEADER), None, Some(NO_LEADER), Some(OK)], &requests);
         let asked = client(&[&one]).after_change().get::<serde_json::Value>("/x").await;

@@ -224,7 +224,8 @@ pub(super) async fn remove_node(client: &Client, out: &Out, verb: &ClusterRemove
     if verb.undo {
         return cancel_removal(client, out, &verb.node).await;
     }
-    let (name, shown) = (&verb.node, Cell::new(String::new()));
+    let name = &verb.node;
+    let shown = Cell::new(String::new());
     let is_witness = Cell::new(false);
     let evaluate = |status: Option<&Status>| {
         is_witness.set(node_named(status, name).is_some_and(|node| node.witness));
@@ -382,7 +383,8 @@ fn waits(status: &Status) -> String {
 /// Waits until `node` (by default the responding node) is a voter and the previous lease set is retired. Prints each
 /// step.
 pub(super) async fn wait_for_vote_of(client: &Client, out: &Out, node: Option<NodeId>) -> Result<(), Failed> {
-    let (client, shown) = (&client.after_change(), Cell::new(String::new()));
+    let client = &client.after_change();
+    let shown = Cell::new(String::new());
     match timeout(CHANGE_WITHIN, watch(client, out, &shown, |status| join_step(status, node))).await {
         Ok(voted) => voted,
         Err(_) => Err(Failed::waiting(format!(
@@ -398,7 +400,9 @@ pub(super) async fn warn_if_not_redundant(client: &Client, out: &Out) {
     // The command has already succeeded, so ignore an error here.
     let status = client.get::<Status>("/v1/status").await.ok();
     let cluster = status.and_then(|status| status.cluster).filter(|cluster| cluster.survives == 0);
-    cluster.iter().for_each(|cluster| cluster.warnings.iter().for_each(|text| out.warn(text)));
+    for text in cluster.iter().flat_map(|cluster| &cluster.warnings) {
+        out.warn(text);
+    }
 }
 
 /// Reports a node that is in no cluster as unconfigured. Any other failure is returned unchanged.
@@ -446,12 +450,14 @@ async fn members(client: &Client, out: &Out) -> Result<(), Failed> {
     out.value(&status.cluster);
     out.say(&super::status::title(&cluster.name, &cluster.id));
     warnings(out, cluster, status.stale);
-    cluster.datagram_keys.as_ref().and_then(rotation).into_iter().for_each(|line| out.say(&line));
+    if let Some(line) = cluster.datagram_keys.as_ref().and_then(rotation) {
+        out.say(&line);
+    }
     out.table(&["NODE", "ID", "ADDRESS", "ROLE", "SESSION", "WATCHDOG", "OWNS"], &rows(cluster));
-    cluster.nodes.iter().filter(|node| !node.capacities.is_empty()).for_each(|node| {
+    for node in cluster.nodes.iter().filter(|node| !node.capacities.is_empty()) {
         let has: Vec<String> = node.capacities.iter().map(|(name, count)| format!("{name} = {count}")).collect();
         out.say(&format!("{} has {} (capacities from `pkgctl node set`)", node.name, has.join(", ")));
-    });
+    }
     if let Some(standalone) = &cluster.standalone {
         out.say(&format!("\nnodes of the old cluster {}, from before force-standalone:", standalone.from));
         out.table(&["NODE", "ID", "ADDRESS", "OFF", "SINCE"], &formers(standalone));
@@ -505,7 +511,9 @@ fn rows(cluster: &ClusterStatus) -> Vec<Vec<String>> {
             Some(Watchdog::Unusable { .. }) => "not in use".to_owned(),
             Some(Watchdog::Starved { .. }) => "resetting".to_owned(),
         };
-        let (name, id, address) = (n.name.to_string(), n.id.to_string(), n.address.to_string());
+        let name = n.name.to_string();
+        let id = n.id.to_string();
+        let address = n.address.to_string();
         vec![name, id, address, role.to_owned(), session, watchdog, owns.join(" ")]
     };
     cluster.nodes.iter().map(row).collect()

@@ -201,8 +201,8 @@ impl<'a> ReportFile<'a> {
 fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: Millis) -> String {
     let mut lines = Vec::new();
     for one in moves {
-        let (from, to) =
-            (one.from.as_ref().map_or("-", NodeName::as_str), one.to.as_ref().map_or("-", NodeName::as_str));
+        let from = one.from.as_ref().map_or("-", NodeName::as_str);
+        let to = one.to.as_ref().map_or("-", NodeName::as_str);
         lines.push(format!("  {}  {from} to {to}: down for {}", when(Some(one.since)), one.away.unwrap_or_default()));
         for phase in &one.phases {
             let of = phase.resource.as_ref().map(|resource| format!("{resource} ")).unwrap_or_default();

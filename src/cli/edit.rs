@@ -61,7 +61,8 @@ pub(super) async fn edit(client: &Client, out: &Out, verb: &Edit) -> Result<(), 
         if file.exists() {
             let _ = dir.keep();
             let restart = if verb.restart || needs_restart(&before, &file) { " --restart" } else { "" };
-            let (file, force) = (file.display(), if verb.force { " --force" } else { "" });
+            let file = file.display();
+            let force = if verb.force { " --force" } else { "" };
             failed.message += &format!(
                 "\nYour edit is saved in {file}; to store it: pkgctl init {name} -f {file} --update{restart}{force}"
             );

@@ -25,7 +25,9 @@ pub(super) async fn wait<T>(
     effects: &WithEffects<T>,
     since: LogIndex,
 ) -> Result<(), Failed> {
-    effects.warnings.iter().for_each(|warning| out.warn(warning));
+    for warning in &effects.warnings {
+        out.warn(warning);
+    }
     let mut result = Ok(());
     for package in &effects.restarting {
         let followed = forced.follow(client, out, package, since, |view| restarted(view, since)).await;
@@ -86,7 +88,8 @@ pub(super) async fn verify_empty(
 ) -> Result<(), Failed> {
     let status: Status = client.after_change().get("/v1/status").await?;
     let is_left = |view: &&PackageView| view.owner.as_ref() == Some(node) && !leaving.contains(&&view.name);
-    let (mut names, mut reasons) = (Vec::new(), String::new());
+    let mut names = Vec::new();
+    let mut reasons = String::new();
     for view in status.packages.iter().filter(is_left) {
         let name = &view.name;
         let why = match client.get::<Forecast>(&format!("/v1/plan?move={name}")).await {

@@ -61,7 +61,8 @@ pub async fn exec(client: &Client, verb: &Exec) -> Result<(), Failed> {
 /// would block the package's stop. The command's parent is therefore orphaned to the namespace's init, and returns the
 /// exit code through a pipe.
 fn run_inside(pid: i32, namespace: &Namespace, command: &[OsString]) -> io::Result<u8> {
-    let (pids, mounts) = (File::open(format!("/proc/{pid}/ns/pid"))?, File::open(format!("/proc/{pid}/ns/mnt"))?);
+    let pids = File::open(format!("/proc/{pid}/ns/pid"))?;
+    let mounts = File::open(format!("/proc/{pid}/ns/mnt"))?;
     let (mut reader, mut writer) = io::pipe()?;
     setns(pids, CloneFlags::CLONE_NEWPID)?;
     // SAFETY: the client of a Unix socket has one thread, so the children may do what any process may.

@@ -221,9 +221,11 @@ async fn set(client: &Client, out: &Out, verb: &FenceSetArgs, level: Option<u8>)
     if verb.unchecked && leaves_node_running(&verb.agent) {
         out.warn(&not_a_power_switch(&verb.agent));
     }
-    let (agent, action) = (verb.agent.clone(), verb.action.into());
+    let agent = verb.agent.clone();
+    let action = verb.action.into();
     let device = FenceDevice { agent, options, action, timeout: verb.timeout, delay: verb.delay };
-    let (node, unchecked) = (&verb.node, verb.unchecked);
+    let node = &verb.node;
+    let unchecked = verb.unchecked;
     let set: FenceSet = match level {
         None => client.call("PUT", &path(node, ""), &FenceRequest { device, unchecked }).await?,
         Some(level) => {
@@ -234,14 +236,17 @@ async fn set(client: &Client, out: &Out, verb: &FenceSetArgs, level: Option<u8>)
         Reply::Already => out.say(&format!("{node} already has this fence device")),
         _ => out.say(&format!("{node} has this fence device now; test it with `pkgctl fence test {node}`")),
     }
-    set.missing.iter().for_each(|(member, why)| out.warn(&format!("{member} cannot run {}: {why}", verb.agent)));
+    for (member, why) in &set.missing {
+        out.warn(&format!("{member} cannot run {}: {why}", verb.agent));
+    }
     out.value(&set);
     Ok(())
 }
 
 /// Merges the options from the command line and the option file, and reports all errors together.
 fn options(verb: &FenceSetArgs) -> Result<BTreeMap<String, String>, Failed> {
-    let (mut options, mut problems) = (BTreeMap::new(), Vec::new());
+    let mut options = BTreeMap::new();
+    let mut problems = Vec::new();
     let mut lines: Vec<String> = verb.options.clone();
     if let Some(path) = &verb.option_file {
         match read_secrets(path) {
@@ -299,7 +304,8 @@ async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>
 
 async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     let all = views(client).await?;
-    let (mut values, mut rows) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut rows = Vec::new();
     for view in &all {
         let devices = device_views(client, view).await?;
         values.push(with_devices(view, &devices));
@@ -593,7 +599,8 @@ mod tests {
 
     /// The verdict on n1, from the exit codes of `monitor` and `status` on each member.
     fn judged(results: &[(&str, i32, i32)], needs_status: bool) -> Result<Option<String>, String> {
-        let (name, ran) = (|name| NodeName::new(name).unwrap(), |code| FenceSaid::Ran { code, output: String::new() });
+        let name = |name| NodeName::new(name).unwrap();
+        let ran = |code| FenceSaid::Ran { code, output: String::new() };
         let test =
             |&(from, monitor, status)| FenceTest { from: name(from), monitor: ran(monitor), status: ran(status) };
         verdict(&name("n1"), &results.iter().map(test).collect::<Vec<_>>(), needs_status)

@@ -59,7 +59,8 @@ pub(super) async fn follow_events(
     judge: impl Fn(&PackageView) -> GoalStatus,
     on_event: impl FnMut(&Event),
 ) -> Result<PackageView, Failed> {
-    let (client, path) = (&client.after_change(), format!("/v1/packages/{package}"));
+    let client = &client.after_change();
+    let path = format!("/v1/packages/{package}");
     let first: PackageDetail = client.get(&path).await?;
     match timeout(wait_limit(&first.definition), watch(client, out, &path, judge, on_event)).await {
         Ok(outcome) => outcome,
@@ -86,7 +87,9 @@ async fn watch(
     let mut grace = None;
     loop {
         let detail: PackageDetail = client.get(path).await?;
-        detail.events.iter().for_each(&mut on_event);
+        for event in &detail.events {
+            on_event(event);
+        }
         let line = progress_line(&detail.view);
         if line != shown {
             out.progress(&line);

@@ -60,7 +60,8 @@ impl ForcedStops {
                 seen = event.index;
                 let on = event.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
                 out.warn(&format!("resource '{resource}' of '{package}'{on} was {}{why}", Marker::ForcedStop));
-                let (package, node) = (package.clone(), event.node.clone());
+                let package = package.clone();
+                let node = event.node.clone();
                 self.0.push(ForcedStop { package, node, resource: resource.to_owned(), why: why.to_owned() });
             }
         };

@@ -23,7 +23,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// The command line with grouped help.
 pub(super) fn command() -> Command {
     let command = file_commands::command();
-    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
     let width = command.get_subcommands().map(|subcommand| subcommand.get_name().len()).max().unwrap_or(0);
     let mut lines = vec!["{about-with-newline}\n{usage-heading} {usage}".to_owned()];
     for (heading, names) in GROUPS {

@@ -71,10 +71,14 @@ pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed>
 /// [`init`]; `force` skips the preflight of an update.
 pub(super) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bool) -> Result<(), Failed> {
     let Loaded { shown, text, mut definition, .. } = load(client, &verb.package, verb.file.as_deref()).await?;
-    paste_warnings(&definition).iter().for_each(|warning| out.warn(warning));
+    for warning in &paste_warnings(&definition) {
+        out.warn(warning);
+    }
     let name = &definition.name.clone();
     let mut stored: Option<PackageDetail> = client.get_if_any(&format!("/v1/packages/{name}")).await?;
-    stored.iter_mut().for_each(|stored| stored.definition = stored.definition.clone().as_written());
+    if let Some(stored) = &mut stored {
+        stored.definition = stored.definition.clone().as_written();
+    }
     let mut checked = match &stored {
         Some(stored) if stored.definition == definition => CheckOutcome::default(),
         _ => check_on_nodes(client, out, &shown, &text, &mut definition).await,
@@ -98,7 +102,8 @@ pub(super) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bo
     let lacking = checked.allowed()?;
     let changed =
         define(client, &definition, Some(&stored), force).await.map_err(|refusal| checked.locate_refusal(refusal))?;
-    let (index, mut forced) = (changed.index, ForcedStops::default());
+    let index = changed.index;
+    let mut forced = ForcedStops::default();
     let after = rollout::status(&client.after_change(), name).await?;
     let is_rolled_out = after.began == Some(index);
     let is_pending = if after.supported { is_rolled_out && after.step.is_some() } else { restarts };
@@ -303,9 +308,10 @@ fn find(client: &Client, package: &PackageName, file: Option<&Path>) -> Result<(
     }
     let path = Path::new(package.as_str());
     if path.extension().is_none_or(|extension| extension != "toml") {
-        let remedy = match path.is_file() {
-            true => format!("to use the file '{package}', write ./{package}"),
-            false => format!("create the file with `pkgctl new {package}`, or specify its path"),
+        let remedy = if path.is_file() {
+            format!("to use the file '{package}', write ./{package}")
+        } else {
+            format!("create the file with `pkgctl new {package}`, or specify its path")
         };
         let places = format!("./{} or {}", here.display(), there.display());
         return Err(Failed::usage(format!("cannot find {places}; nothing was changed; {remedy}")));

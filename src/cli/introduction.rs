@@ -166,7 +166,8 @@ async fn secret_and_addresses(places: &Places, given: &str) -> Result<(SharedSec
 
 /// Tries one node's addresses in turn. A definite response from any of them decides the result.
 async fn query_addresses(addresses: &[SocketAddr], secret: &SharedSecret) -> There {
-    let (mut refused, mut unclear) = (None, None);
+    let mut refused = None;
+    let mut unclear = None;
     for address in addresses {
         match query_address(*address, secret).await {
             AddressResult::Token(token) => return There::Token(token),
@@ -327,7 +328,8 @@ mod tests {
         removal(r#""how":"left","#);
         check_not_removed(&places).unwrap();
         removal("");
-        let (cluster, node) = (ClusterId(7), NodeId(8));
+        let cluster = ClusterId(7);
+        let node = NodeId(8);
         let later = crate::raft::Identity { cluster, node, profile: crate::engine::Profile::Default };
         crate::raft::create_store(&places.state_dir(), later).unwrap();
         check_not_removed(&places).unwrap();

@@ -132,7 +132,8 @@ pub async fn maintenance(client: &Client, out: &Out, verb: &MaintenanceArgs) -> 
                 return Ok(());
             }
             let row = |one: &WorkedOn| {
-                let (since, until) = (when(Some(one.word.since)), when(one.word.until));
+                let since = when(Some(one.word.since));
+                let until = when(one.word.until);
                 vec![one.scope.to_string(), one.word.by.clone(), since, until]
             };
             out.table(&["WHAT", "BY", "SINCE", "UNTIL"], &all.iter().map(row).collect::<Vec<_>>());
@@ -153,9 +154,10 @@ async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
     }
     // An earlier --keep-running stays in effect.
     let keeps_running = begin.keep_running || client.get::<KeepRunning>(KEEP_RUNNING).await.is_ok_and(|mode| mode.on);
-    let leases = match keeps_running {
-        true => "and failover is off: packages keep running even if quorum is lost",
-        false => "but leases still apply: a node that loses quorum kills its packages",
+    let leases = if keeps_running {
+        "and failover is off: packages keep running even if quorum is lost"
+    } else {
+        "but leases still apply: a node that loses quorum kills its packages"
     };
     let time = humantime::format_duration(begin.time.duration());
     out.say(&format!("{scope} is in maintenance for {time}: nothing is started, stopped or moved, {leases}"));
@@ -183,7 +185,8 @@ async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
     {
         out.warn(&format!("node or cluster maintenance still covers '{name}'; `pkgctl maintenance` lists it"));
     }
-    let (mut forced, mut result) = (ForcedStops::default(), Ok(()));
+    let mut forced = ForcedStops::default();
+    let mut result = Ok(());
     for (name, began) in &deferred {
         // Maintenance of another scope can still cover the package.
         if rollout::status(&client.after_change(), name).await?.maintenance.is_none() {
@@ -214,7 +217,8 @@ async fn deferred_updates(client: &Client, scope: &Scope) -> Result<Vec<(Package
 /// Waits until every owner has confirmed that `--keep-running` was turned `on` or off by the entry at `index`.
 async fn wait_for_owners(client: &Client, out: &Out, index: LogIndex, on: bool, limit: Millis) -> Result<(), Failed> {
     let client = client.after_change();
-    let (mut deadline, mut is_late) = (pin!(sleep(limit.duration())), false);
+    let mut deadline = pin!(sleep(limit.duration()));
+    let mut is_late = false;
     let mut announced = String::new();
     loop {
         let Some(mode) = client.get_if_any::<KeepRunning>(KEEP_RUNNING).await? else {

@@ -46,7 +46,10 @@ pub fn run(words: &[OsString]) -> ExitCode {
 fn write(dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
     clap_mangen::generate_to(command(), dir)?;
-    SHELLS.into_iter().try_for_each(|shell| generate_to(shell, &mut command(), NAME, dir).map(drop))
+    for shell in SHELLS {
+        generate_to(shell, &mut command(), NAME, dir)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

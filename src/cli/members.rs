@@ -87,7 +87,8 @@ async fn create(
     if let Some(removed) = &status.removed {
         return Err(Failed::rejected(removed.sentence.clone()));
     }
-    let (own, given) = (&status.node, &verb.node);
+    let own = &status.node;
+    let given = &verb.node;
     if own != given {
         return Err(Failed::rejected(format!(
             "cannot add another node: this node ({own}) is unconfigured (not in a cluster); nothing was changed. \

@@ -92,7 +92,8 @@ pub struct Drain {
 fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
     let bad = || format!("expected NAME=NUMBER or NAME=none, such as memory=64; {CAPACITY_RULE}");
     let (name, count) = given.trim().split_once('=').ok_or_else(bad)?;
-    let (name, count) = (name.trim().to_lowercase(), count.trim());
+    let name = name.trim().to_lowercase();
+    let count = count.trim();
     let count = if count == "none" { None } else { Some(count.parse().map_err(|_| bad())?) };
     if is_capacity(&name) { Ok((name, count)) } else { Err(bad()) }
 }
@@ -212,7 +213,8 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     if started.restarting.is_empty() && started.stopping.is_empty() {
         started.restarting = started.answer.moving.iter().map(|moving| moving.package.clone()).collect();
     }
-    let (mut forced, since) = (ForcedStops::default(), before.applied);
+    let mut forced = ForcedStops::default();
+    let since = before.applied;
     let away = async {
         let waited = effects::wait(client, out, &mut forced, &started, since).await;
         effects::both(waited, effects::verify_empty(client, &before.node, &[], since).await)
@@ -234,16 +236,18 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
 
 /// Drains a node, and waits for the packages that can move.
 async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
-    let (node, query) = (&verb.node, if verb.force { "?force=true" } else { "" });
+    let node = &verb.node;
+    let query = if verb.force { "?force=true" } else { "" };
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
     // On a node that is already drained, a move can begin before the request is recorded.
     let since = client.get::<Status>("/v1/status").await?.applied;
     let mut started: WithEffects<Changed> =
         client.call("POST", &format!("/v1/nodes/{node}/drain{query}"), &request).await?;
     let mut forced = ForcedStops::default();
-    let (waited, leaving) = match verb.no_wait {
-        true => (Ok(()), started.restarting.iter().chain(&started.stopping).collect()),
-        false => (effects::wait(client, out, &mut forced, &started, since).await, Vec::new()),
+    let (waited, leaving) = if verb.no_wait {
+        (Ok(()), started.restarting.iter().chain(&started.stopping).collect())
+    } else {
+        (effects::wait(client, out, &mut forced, &started, since).await, Vec::new())
     };
     let result = effects::both(waited, effects::verify_empty(client, node, &leaving, since).await);
     let until = match verb.time {

@@ -64,7 +64,9 @@ fn validate(out: &Out, path: &Path) -> Verdict {
     match parse(&file, &text) {
         Ok(definition) => {
             let warnings = paste_warnings(&definition);
-            warnings.iter().for_each(|warning| out.warn(&format!("{file}: {warning}")));
+            for warning in &warnings {
+                out.warn(&format!("{file}: {warning}"));
+            }
             out.say(&format!("{file}: package '{}' is valid", definition.name));
             Verdict { file, valid: true, package: Some(definition.name), warnings, ..Verdict::default() }
         }

@@ -104,7 +104,8 @@ fn granted(role: Role, packages: &[PackageName]) -> Result<Grant, Failed> {
 
 /// `pkgctl cluster role NAME ROLE`.
 pub async fn permit(client: &Client, out: &Out, verb: &ClusterRole) -> Result<(), Failed> {
-    let (name, grant) = (&verb.name, granted(verb.role, &verb.packages)?);
+    let name = &verb.name;
+    let grant = granted(verb.role, &verb.packages)?;
     let changed: Changed = client.call("PUT", &format!("/v1/cluster/clients/{name}/role"), &grant).await?;
     out.say(&format!("remote user {name} now has the role {}, for all certificates in that name", verb.role.word()));
     out.value(&changed);

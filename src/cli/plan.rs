@@ -93,9 +93,10 @@ async fn staying(client: &Client, node: &NodeName, forecast: &Forecast) -> Resul
 
 /// What follows from the loss of quorum.
 async fn without_quorum(client: &Client) -> &'static str {
-    match super::two_node::mode(client).await.peer.is_some_and(|peer| peer.votes) {
-        true => "failover and synchronously replicated writes would wait for `pkgctl fence confirm`",
-        false => "all packages would stop",
+    if super::two_node::mode(client).await.peer.is_some_and(|peer| peer.votes) {
+        "failover and synchronously replicated writes would wait for `pkgctl fence confirm`"
+    } else {
+        "all packages would stop"
     }
 }
 
@@ -125,7 +126,9 @@ fn row(one: &PackageForecast) -> Vec<String> {
 async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
     let status: Status = client.get("/v1/status").await?;
     let Some(cluster) = &status.cluster else { return Err(Failed::rejected(outside(&status))) };
-    let (mut rows, mut all, mut stops) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut all = Vec::new();
+    let mut stops = Vec::new();
     for node in &cluster.nodes {
         let mut forecast: Forecast = client.get(&format!("/v1/plan?lose={}", node.name)).await?;
         forecast.packages.retain(|one| one.to.is_none());
@@ -146,10 +149,10 @@ async fn worst(client: &Client, out: &Out) -> Result<(), Failed> {
         let effect = without_quorum(client).await;
         out.warn(&format!("the loss of {} would leave no quorum: {effect}", stops.join(" or ")));
     }
-    match rows.is_empty() {
-        true if stops.is_empty() => out.say("every running package can fail over after the loss of any one node"),
-        true => {}
-        false => out.table(&["PACKAGE", "LOST", "REASON"], &rows),
+    if !rows.is_empty() {
+        out.table(&["PACKAGE", "LOST", "REASON"], &rows);
+    } else if stops.is_empty() {
+        out.say("every running package can fail over after the loss of any one node");
     }
     Ok(())
 }

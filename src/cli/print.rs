@@ -88,7 +88,8 @@ impl Out {
 
     /// A warning line.
     pub fn warn(self, text: &str) {
-        let (style, text) = (anstyle::AnsiColor::Yellow.on_default(), readable(text));
+        let style = anstyle::AnsiColor::Yellow.on_default();
+        let text = readable(text);
         match (self.json, self.colour) {
             (true, _) => {}
             (false, true) => put(&format!("{style}! {text}{style:#}")),

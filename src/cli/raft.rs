@@ -111,7 +111,8 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
     let cluster = view.cluster.map_or("not in a cluster yet".to_owned(), |id| format!("of cluster {id}"));
     out.say(&format!("{} (node {}) {cluster}: {}, term {}", view.node, view.id, role(view.role), view.term));
     if let Some(profile) = view.profile {
-        let ((min, max), heartbeat) = (profile.election(), profile.heartbeat());
+        let (min, max) = profile.election();
+        let heartbeat = profile.heartbeat();
         out.say(&format!(
             "profile {}: election timeout {} to {} ms, heartbeat {} ms, pre-vote",
             profile.word(),
@@ -139,14 +140,17 @@ async fn status(client: &Client, out: &Out) -> Result<(), Failed> {
     if !view.by_the_leader {
         out.warn("cannot reach a leader: the replication progress of the other members is unknown");
     }
-    quorum_warning(&view).iter().for_each(|text| out.warn(text));
+    if let Some(text) = quorum_warning(&view) {
+        out.warn(&text);
+    }
     out.value(&view);
     Ok(())
 }
 
 /// A warning if the leader has had no response from a quorum for longer than the election timeout.
 fn quorum_warning(view: &RaftView) -> Option<String> {
-    let (leader, profile) = (view.leader.as_ref()?, view.profile?);
+    let leader = view.leader.as_ref()?;
+    let profile = view.profile?;
     let ago = view.majority_heard.filter(|ago| ago.duration() > profile.election().1)?;
     Some(format!(
         "{leader} has had no response from a quorum for {ago} and cannot commit changes. If the network is \

@@ -174,8 +174,9 @@ impl ClientFile {
             let line = format!("{key} = \"{example}\"");
             keys.need_text(key, &line, &mut report).map(|given| dir.join(given.get_ref())).unwrap_or_default()
         };
-        let (certificate, key, ca) =
-            (path("certificate", "client.crt"), path("key", "client.key"), path("ca", "ca.crt"));
+        let certificate = path("certificate", "client.crt");
+        let key = path("key", "client.key");
+        let ca = path("ca", "ca.crt");
         report.finish(&sheet).map_or(Ok(Self { endpoints, certificate, key, ca }), Err)
     }
 
@@ -184,7 +185,8 @@ impl ClientFile {
             let shown = path.display();
             bounded::read_text(path, PEM_LIMIT).map_err(|e| Failed::usage(format!("cannot read {shown}: {e}")))
         };
-        let (key, shown) = (read(&self.key)?, self.key.display());
+        let key = read(&self.key)?;
+        let shown = self.key.display();
         let mode = fs::metadata(&self.key).map(|found| (found.permissions().mode(), found.uid()));
         let (mode, _) = mode.map_err(|e| Failed::usage(format!("cannot access {shown}: {e}")))?;
         if mode & 0o077 != 0 {

@@ -49,7 +49,9 @@ pub async fn reload(client: &Client, out: &Out, verb: &Reload) -> Result<(), Fai
     let path = format!("/v1/packages/{name}/reload");
     let results: Vec<Reloaded> = client.call_within(within, "POST", &path, &request).await?;
     let line = |one: &Reloaded| format!("{} on {}: {}", one.resource, one.node, one.detail);
-    results.iter().filter(|one| one.ok).for_each(|one| out.say(&line(one)));
+    for one in results.iter().filter(|one| one.ok) {
+        out.say(&line(one));
+    }
     if results.is_empty() {
         out.say(&format!("nothing to reload: package '{name}' is not running on this node"));
     }

@@ -140,7 +140,9 @@ fn table(out: &Out, copies: &[ReplicaView]) {
 
 /// Waits without a timeout, because a clone's duration depends on the size of the data.
 async fn until_in_sync(client: &Client, out: &Out, package: &PackageName, node: &NodeName) -> Result<(), Failed> {
-    let (mut shown, mut seen, mut grace) = (String::new(), LogIndex(0), None);
+    let mut shown = String::new();
+    let mut seen = LogIndex(0);
+    let mut grace = None;
     loop {
         let copy = copies(client, Some(package)).await?.into_iter().find(|copy| copy.node == *node);
         let copy = copy.ok_or_else(|| Failed::outcome(format!("package '{package}' no longer lists {node}")))?;
@@ -198,7 +200,8 @@ pub(super) async fn until_reloaded(client: &Client, out: &Out, old: &Package, ne
 }
 
 fn judge(copy: &ReplicaView, view: &PackageView) -> GoalStatus {
-    let (package, node) = (&copy.package, &copy.node);
+    let package = &copy.package;
+    let node = &copy.node;
     let is_running = |it: &&NodeView| it.resources.iter().any(|it| it.state == ResourceState::Up);
     let problem = match view.nodes.iter().filter(is_running).any(|it| it.name == *node) {
         _ if view.owner.is_none() => Some(format!("the package is {}", view.headline())),

@@ -68,7 +68,8 @@ impl Freshness {
 pub(super) async fn show(client: &Client, out: &Out, verb: &Show, freshness: Freshness) -> Result<(), Failed> {
     let request = async |query: &str| client.get(&format!("/v1/packages/{}{query}", verb.package)).await;
     let stored: PackageDetail = freshness.read(out, request).await?;
-    let (toml, masked) = (to_toml(&stored.definition), !is_admin(client).await?);
+    let toml = to_toml(&stored.definition);
+    let masked = !is_admin(client).await?;
     if out.is_json() {
         let revision = stored.view.revision;
         out.value(&json!({"revision": revision, "definition": stored.definition, "toml": toml, "masked": masked}));

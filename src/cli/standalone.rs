@@ -86,7 +86,9 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     let up = timeout(KEEPER_WITHIN, comes_up(client, begun.cluster, has_session)).await.unwrap_or(up);
     out.say(&format!("{} is now the single-node cluster {} ({})", plan.node, up.name, up.id));
     out.say(&format!("its data from cluster {} is kept in {}", begun.from, begun.kept));
-    up.warnings.iter().for_each(|text| out.warn(text));
+    for text in &up.warnings {
+        out.warn(text);
+    }
     out.value(
         &serde_json::json!({"cluster": begun.cluster, "from": begun.from, "kept": begun.kept, "fallback": up.standalone}),
     );
@@ -132,7 +134,9 @@ fn show(out: &Out, plan: &StandalonePlan) {
     let rows: Vec<Vec<String>> = plan.others.iter().map(row).collect();
     out.table(&["NODE", "ADDRESS", "VOTE", "RESPONDS", "FENCE DEVICE", "OWNED"], &rows);
     out.say("\nIf this node is forced standalone:");
-    plan.gives_up.iter().for_each(|text| out.say(&format!("  - {text}")));
+    for text in &plan.gives_up {
+        out.say(&format!("  - {text}"));
+    }
 }
 
 /// Values for the `of` argument of [`typed`].
@@ -174,7 +178,9 @@ pub async fn confirm_old_cluster_off(
     let Some(claims) = cluster.standalone.as_ref().and_then(|standalone| claims(standalone, node)) else {
         return Ok(());
     };
-    claims.iter().for_each(|text| out.say(text));
+    for text in &claims {
+        out.say(text);
+    }
     let (of, name) = node.map_or((CLUSTER, cluster.name.as_str()), |node| (NODE, node.as_str()));
     typed(out, given, of, name, "To confirm this and accept the risk").map(drop)
 }

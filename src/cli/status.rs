@@ -123,9 +123,13 @@ pub fn warnings(out: &Out, cluster: &ClusterStatus, stale: bool) {
     if stale {
         out.warn("cannot reach a leader: showing this node's last known state");
     }
-    cluster.warnings.iter().for_each(|text| out.warn(text));
+    for text in &cluster.warnings {
+        out.warn(text);
+    }
     let silent = cluster.nodes.iter().filter(|n| n.silent);
-    silent.for_each(|n| out.warn(&format!("{} is unresponsive", n.name)));
+    for n in silent {
+        out.warn(&format!("{} is unresponsive", n.name));
+    }
 }
 
 fn or_dash<T: ToString>(value: Option<&T>) -> String {
@@ -193,7 +197,8 @@ async fn last_known(client: &Client, out: &Out, package: &PackageName) {
 /// A resource's table rows. Every-node and replicated resources have one per node, without a guarantee because no lease
 /// covers them.
 fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
-    let (name, kind) = (&view.resource.name, view.resource.kind.word());
+    let name = &view.resource.name;
+    let kind = view.resource.kind.word();
     let row = |name: String, up: ResourceState, guarantee: &str, detail: &str| {
         vec![name, kind.to_owned(), up.word().to_owned(), guarantee.to_owned(), detail.to_owned()]
     };

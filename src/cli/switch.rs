@@ -44,7 +44,9 @@ pub async fn switch(client: &Client, out: &Out, verb: &Move, force: bool) -> Res
     let package = &verb.package;
     let started = request(client, package, verb.to.clone().or_else(|| verb.node.clone()), force).await?;
     if verb.no_wait {
-        started.warnings.iter().for_each(|warning| out.warn(warning));
+        for warning in &started.warnings {
+            out.warn(warning);
+        }
         out.say(&format!("package '{package}' is moving from {} to {}", started.answer.from, started.answer.to));
         out.value(&started);
         return Ok(());
@@ -118,7 +120,8 @@ fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {
             GoalStatus::Reached(format!("package '{name}' moved from {} to {}", moving.from, moving.to))
         }
         StateWord::Running => {
-            let (to, owner) = (&moving.to, owner_name(view));
+            let to = &moving.to;
+            let owner = owner_name(view);
             GoalStatus::Missed(format!(
                 "package '{name}' did not start on {to} or has since left it; it runs on {owner} ({reason})"
             ))

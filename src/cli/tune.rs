@@ -129,7 +129,8 @@ fn show(out: &Out, nodes: &[MeasuredNode], advice: &[ProfileAdvice]) {
 
 /// Waits until every member with a session uses the profile's lease duration.
 async fn until_adopted(client: &Client, out: &Out, profile: Profile) -> Result<(), Failed> {
-    let (client, mut shown) = (client.after_change(), String::new());
+    let client = client.after_change();
+    let mut shown = String::new();
     loop {
         let status: Status = client.get("/v1/status").await?;
         let nodes = status.cluster.map(|cluster| cluster.nodes).unwrap_or_default();

@@ -78,7 +78,8 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
         |e: std::io::Error| Failed::usage(format!("cannot listen on {wanted}: {e}; choose another port with --port"));
     let listener = TcpListener::bind(wanted).await.map_err(listen_error)?;
     let address = listener.local_addr().map_err(listen_error)?;
-    let (token, secret) = (secret(), secret());
+    let token = secret();
+    let secret = secret();
     let url = format!("http://{address}/?token={token}");
     out.say(&url);
     out.value(&serde_json::json!({"url": url}));
@@ -99,8 +100,10 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
     let pages: Router<Backend> = page_routes();
     let router =
         pages.fallback(forward).layer(middleware::from_fn_with_state(backend.clone(), admit)).with_state(backend);
-    let (client, mut in_flight) = (client.quiet(), FuturesUnordered::new());
-    let (input, output) = (std::io::stdin(), std::io::stdout());
+    let client = client.quiet();
+    let mut in_flight = FuturesUnordered::new();
+    let input = std::io::stdin();
+    let output = std::io::stdout();
     let gone = abandoned(input.as_fd(), output.as_fd());
     tokio::pin!(gone);
     loop {
@@ -139,7 +142,8 @@ fn open(url: &str) -> Option<NamedTempFile> {
 async fn admit(State(backend): State<Backend>, request: Request, next: Next) -> Response {
     let headers = request.headers();
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (address, port) = (backend.address.to_string(), backend.address.port());
+    let address = backend.address.to_string();
+    let port = backend.address.port();
     let host = text(HOST);
     // Refuse other host names that resolve to this address (DNS rebinding): their pages could read the responses.
     if host != address && host != format!("localhost:{port}") {

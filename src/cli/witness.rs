@@ -62,7 +62,8 @@ struct Witnessed {
 
 /// Prints the cluster of each witness node. Each element of `nodes` has the options that select one node's agent.
 pub async fn list(nodes: Vec<Args>, as_json: bool) {
-    let (out, mut all) = (Out::new(as_json), Vec::new());
+    let out = Out::new(as_json);
+    let mut all = Vec::new();
     for node in nodes {
         all.push(ask(&node).await);
     }

@@ -33,7 +33,9 @@ pub(super) fn load(path: &Path) -> Result<Files, Failed> {
         return Err(Failed::usage(format!("{shown} contains no package files (*.toml); nothing was changed")));
     }
     let mut files = Files::default();
-    paths.into_iter().for_each(|path| files.add(path));
+    for path in paths {
+        files.add(path);
+    }
     Ok(files)
 }
 

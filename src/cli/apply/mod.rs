@@ -40,7 +40,9 @@ pub struct Apply {
 pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<(), Failed> {
     let plan = plan::plan(client, out, verb).await?;
     if verb.dry_run {
-        plan.steps.iter().for_each(|step| preview(out, step, verb));
+        for step in &plan.steps {
+            preview(out, step, verb);
+        }
     } else {
         if !verb.restart {
             refuse_restarts(&plan).map_err(|failed| failed.with_found(&summary(&plan, verb, 0)))?;
@@ -64,13 +66,14 @@ pub(super) async fn apply(client: &Client, out: &Out, verb: &Apply) -> Result<()
         ));
     }
     let total = |action| plan.steps.iter().filter(|step| step.action == action).count();
-    let (created, updated, deleted) = (total(Action::Create), total(Action::Update), total(Action::Delete));
+    let created = total(Action::Create);
+    let updated = total(Action::Update);
+    let deleted = total(Action::Delete);
     let unchanged = plan.unchanged.len();
-    out.say(&match verb.dry_run {
-        true => {
-            format!("dry run: {created} to create, {updated} to update, {deleted} to delete, {unchanged} unchanged")
-        }
-        false => format!("{created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged"),
+    out.say(&if verb.dry_run {
+        format!("dry run: {created} to create, {updated} to update, {deleted} to delete, {unchanged} unchanged")
+    } else {
+        format!("{created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged")
     });
     out.value(&summary(&plan, verb, if verb.dry_run { 0 } else { plan.steps.len() }));
     Ok(())

@@ -67,7 +67,8 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
         Err(failed) if problems.is_empty() => return Err(failed),
         Err(_) => return Err(refusal(&problems)),
     };
-    let (mut batch, mut unchanged) = (Batch { force: verb.force, ..Batch::default() }, Vec::new());
+    let mut batch = Batch { force: verb.force, ..Batch::default() };
+    let mut unchanged = Vec::new();
     let mut warnings = Vec::new();
     for (name, file) in &mut valid {
         let is_stored = |file: &PackageFile| stored.get(name).is_some_and(|old| old.definition == file.definition);
@@ -97,7 +98,9 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
     }
     // Otherwise each step reports them.
     if verb.dry_run || !problems.is_empty() {
-        warnings.iter().for_each(|line| out.progress(&format!("warning: {line}")));
+        for line in &warnings {
+            out.progress(&format!("warning: {line}"));
+        }
     }
     if !problems.is_empty() {
         return Err(refusal(&problems));

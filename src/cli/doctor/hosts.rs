@@ -17,11 +17,10 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     for NodeDiagnostics { node, host, error, .. } in &survey.nodes {
         if let Some(why) = error.as_ref().filter(|_| !survey.is_down(node)) {
             let message = format!("cannot check the disks and configuration of {node}: {why}");
-            findings.push(match survey.cluster.level < Level::THIRD {
-                true => Finding::advice("incomplete", message, "finish the upgrade; see docs/guides/install.md"),
-                false => {
-                    Finding::problem("incomplete", message, format!("run `systemctl status pkgctl-agent` on {node}"))
-                }
+            findings.push(if survey.cluster.level < Level::THIRD {
+                Finding::advice("incomplete", message, "finish the upgrade; see docs/guides/install.md")
+            } else {
+                Finding::problem("incomplete", message, format!("run `systemctl status pkgctl-agent` on {node}"))
             });
         }
         let Some(host) = host else { continue };
@@ -98,7 +97,9 @@ fn drift<'a>(
 /// `A on n1, n2; B on n3`, or `None` if all values are equal.
 fn differences<'a>(values: impl Iterator<Item = (&'a String, String)>) -> Option<String> {
     let mut groups: BTreeMap<&String, Vec<String>> = BTreeMap::new();
-    values.for_each(|(value, place)| groups.entry(value).or_default().push(place));
+    for (value, place) in values {
+        groups.entry(value).or_default().push(place);
+    }
     let groups: Vec<String> = groups.iter().map(|(value, places)| format!("{value} on {}", list(places))).collect();
     (groups.len() > 1).then(|| groups.join("; "))
 }

@@ -82,7 +82,9 @@ pub(super) async fn doctor(client: &Client, out: &Out, verb: &Doctor) -> Result<
         findings.push(Finding::advice("profile", risk, virtual_machine::REMEDY));
     }
     findings.sort_by_key(|finding: &Finding| finding.severity);
-    findings.iter().for_each(|finding| out.say(&finding.text()));
+    for finding in &findings {
+        out.say(&finding.text());
+    }
     let problems = findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
     let survives = survey.as_ref().map_or(0, |survey| survey.cluster.survives);
     let mut result = json!({"ok": problems == 0, "survives": survives, "findings": findings});

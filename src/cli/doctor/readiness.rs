@@ -97,8 +97,9 @@ fn fence_device(survey: &Survey, node: &NodeName, tests: &[FenceTest]) -> Option
         view.nodes.iter().any(|listed| listed.name == *node)
             && view.resources.iter().any(|one| one.guarantee == Guarantee::Nothing.word())
     };
-    Some(match survey.two_node.auto_fence || active(&survey.status).any(needs_fencing) {
-        true => Finding::problem("fence", message, remedy),
-        false => Finding::advice("fence", message, remedy),
+    Some(if survey.two_node.auto_fence || active(&survey.status).any(needs_fencing) {
+        Finding::problem("fence", message, remedy)
+    } else {
+        Finding::advice("fence", message, remedy)
     })
 }

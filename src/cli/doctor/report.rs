@@ -93,7 +93,8 @@ fn pretty(value: &impl serde::Serialize) -> String {
 }
 
 async fn redact(client: &Client, text: &str) -> Result<String, Failed> {
-    let (mut redacted, mut part) = (String::new(), String::new());
+    let mut redacted = String::new();
+    let mut part = String::new();
     let mut lines = text.split_inclusive('\n').peekable();
     while let Some(line) = lines.next() {
         part.push_str(line);

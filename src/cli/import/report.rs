@@ -37,7 +37,8 @@ pub(super) fn notes(conversion: &Conversion, verbose: bool) -> Vec<String> {
 
 /// Groups notes in the order in which their explanations first appear.
 fn by_explanation<'n>(notes: impl Iterator<Item = &'n Note>) -> Vec<Vec<&'n Note>> {
-    let (mut groups, mut indexes) = (Vec::new(), BTreeMap::new());
+    let mut groups = Vec::new();
+    let mut indexes = BTreeMap::new();
     for note in notes {
         let index = *indexes.entry(&note.why).or_insert_with(|| {
             groups.push(Vec::new());
@@ -60,7 +61,8 @@ pub(super) fn next_steps(conversion: &Conversion, directory: &Path, files: &[Pat
     let heading = if is_ready { "next, run:" } else { "resolve the items at the top, then run:" };
     lines.extend((!files.is_empty()).then(|| heading.to_owned()));
     for (fence, path) in conversion.fences.iter().zip(fences) {
-        let (node, agent) = (shell_quoted(&fence.node), shell_quoted(&format!("/usr/sbin/{}", fence.agent)));
+        let node = shell_quoted(&fence.node);
+        let agent = shell_quoted(&format!("/usr/sbin/{}", fence.agent));
         let verb = fence.level().map_or_else(|| format!("set {node}"), |level| format!("add {node} --level {level}"));
         lines.push(format!("  pkgctl fence {verb} --agent {agent} --option-file {}", argument(path)));
     }
@@ -128,7 +130,8 @@ mod tests {
              <constraints><rsc_order id='o' first='db' then='app'/></constraints></configuration></cib>",
         );
         let directory = tempfile::Builder::new().prefix("my packages").tempdir().unwrap();
-        let (to, shown) = (directory.path(), directory.path().display());
+        let to = directory.path();
+        let shown = directory.path().display();
         let files = crate::cli::import::write(to, &conversion).unwrap();
         let last = || next_steps(&conversion, to, &files).pop().unwrap();
         assert_eq!(last(), format!("  pkgctl apply '{shown}'"));

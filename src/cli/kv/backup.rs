@@ -204,7 +204,8 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
         _ => {}
     }
     if head.format != expected || head.version != VERSION {
-        let (format, version) = (&head.format, head.version);
+        let format = &head.format;
+        let version = head.version;
         return Err(format!(
             "line 1 specifies format {format} {version}; this version of pkgctl reads {expected} {VERSION}"
         ));
@@ -257,9 +258,12 @@ impl Head {
 }
 
 fn item(line: &[u8]) -> Result<(Key, SavedValue), String> {
-    let item: KvItem = serde_json::from_slice(line).map_err(|e| match e.is_eof() {
-        true => "the file is truncated here; save or copy the backup again".to_owned(),
-        false => format!("invalid key record: {e}"),
+    let item: KvItem = serde_json::from_slice(line).map_err(|e| {
+        if e.is_eof() {
+            "the file is truncated here; save or copy the backup again".to_owned()
+        } else {
+            format!("invalid key record: {e}")
+        }
     })?;
     let value = item.value.ok_or_else(|| format!("'{}' has no value", item.key))?.0;
     let length = value.bytes().len();
@@ -297,7 +301,8 @@ mod tests {
         let (mut writer, mut file) = BackupWriter::begin(&head);
         for (key, value) in keys {
             let value = Some(Value::from(value).into());
-            let (created, revision) = (LogIndex(1), LogIndex(2));
+            let created = LogIndex(1);
+            let revision = LogIndex(2);
             file.extend(writer.item(&KvItem { key: Key::new(key).unwrap(), value, created, revision }));
         }
         file.extend(writer.end());
@@ -392,7 +397,8 @@ mod tests {
     impl Read for Endless {
         fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
             if self.at == self.line.len() {
-                let (created, revision) = (LogIndex(1), LogIndex(2));
+                let created = LogIndex(1);
+                let revision = LogIndex(2);
                 let value = Some(Value::from(&[b'x'; VALUE_MAX_BYTES][..]).into());
                 let key = Key::new(&format!("{:09}", self.key)).unwrap();
                 self.line = serde_json::to_vec(&KvItem { key, value, created, revision }).unwrap();

@@ -145,7 +145,9 @@ fn report(out: &Out, restored: Restored, keys: usize, dry_run: bool) {
             named(&items)
         ),
     });
-    warnings.iter().for_each(|text| out.warn(text));
+    for text in &warnings {
+        out.warn(text);
+    }
     out.value(&json!({
         "changed": changes && !dry_run, "dry_run": dry_run, "added": added, "keys": keys, "kept": different,
         "tokens_above": tokens_above, "warnings": warnings,

@@ -27,7 +27,9 @@ pub fn line(bytes: &[u8]) -> String {
                 c => out.push(c),
             }
         }
-        part.invalid().iter().for_each(|byte| out.push_str(&format!("\\x{byte:02x}")));
+        for byte in part.invalid() {
+            out.push_str(&format!("\\x{byte:02x}"));
+        }
     }
     out
 }

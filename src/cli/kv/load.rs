@@ -93,7 +93,8 @@ pub async fn load(client: &Client, out: &Out, verb: &Load) -> Result<(), Failed>
     let plan = plan(client, backup, &range, verb.newer_than, verb.replace).await?;
     show(out, &plan);
     let counts = (plan.new.len(), plan.changed.len(), plan.deleted.len());
-    let (same, older) = (plan.same, plan.older);
+    let same = plan.same;
+    let older = plan.older;
     let print_json = |revision: Option<LogIndex>| {
         let (new, changed, deleted) = counts;
         out.value(&serde_json::json!({"new": new, "changed": changed, "deleted": deleted, "same": same, "older": older, "revision": revision}));
@@ -142,7 +143,8 @@ async fn plan(
     let mut plan = Plan { older, ..Plan::default() };
     let mut now = Saved::ask(client, range, "consistent").await?;
     while let Some(item) = now.next().await? {
-        let (key, expected_revision) = (item.key, item.revision);
+        let key = item.key;
+        let expected_revision = item.revision;
         match wanted.remove(&key) {
             Some(SavedValue { value, .. }) if item.value.is_some_and(|is| is.0 == value) => plan.same += 1,
             Some(SavedValue { value, revision }) => {
@@ -179,7 +181,9 @@ fn show(out: &Out, plan: &Plan) {
             out.say(&format!("  {word}: {} more", steps.len() - SHOWN_MAX));
         }
     }
-    let (new, changed, deleted) = (plan.new.len(), plan.changed.len(), plan.deleted.len());
+    let new = plan.new.len();
+    let changed = plan.changed.len();
+    let deleted = plan.deleted.len();
     let older = if plan.older == 0 { String::new() } else { format!(", {} skipped as older", plan.older) };
     out.say(&format!("{new} new, {changed} overwritten, {deleted} deleted, {} unchanged{older}", plan.same));
 }
@@ -204,7 +208,9 @@ fn confirm(out: &Out) -> Result<(), Failed> {
 /// Applies the plan in batches, and returns the last transaction's revision.
 pub(super) async fn apply_plan(client: &Client, out: &Out, plan: Plan) -> Result<LogIndex, Failed> {
     let steps: Vec<Step> = plan.deleted.into_iter().chain(plan.changed).chain(plan.new).collect();
-    let (all, mut done, mut revision) = (steps.len(), 0, LogIndex(0));
+    let all = steps.len();
+    let mut done = 0;
+    let mut revision = LogIndex(0);
     for (at, batch) in batches(steps).into_iter().enumerate() {
         let keys = batch.then.len();
         let outcome = carry_out(client, batch.into()).await;

@@ -47,13 +47,16 @@ fn write(bytes: &[u8]) -> Result<(), Failed> {
 pub async fn list(client: &Client, out: &Out, verb: &List) -> Result<(), Failed> {
     let path = format!("/v1/kv/{}", below(&directory(verb.dir.as_deref())?));
     let mut all: Option<KvList> = None;
-    let (mut from, mut left) = (verb.from.clone(), verb.limit.unwrap_or(usize::MAX));
+    let mut from = verb.from.clone();
+    let mut left = verb.limit.unwrap_or(usize::MAX);
     while left > 0 {
         let page = page(client, verb, &path, from.as_ref(), left.min(PAGE)).await?;
         left = left.saturating_sub(page.items.len() + page.dirs.len());
         from = page.next.clone();
         if !out.is_json() {
-            lines(&page, verb.values).iter().try_for_each(|line| out.line(line))?;
+            for line in lines(&page, verb.values) {
+                out.line(&line)?;
+            }
         } else if let Some(all) = &mut all {
             all.items.extend(page.items);
             all.dirs.extend(page.dirs);

@@ -122,7 +122,8 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
         Some(path) => {
             let head = into_file(saved, head, path).await?;
             out.value(&serde_json::json!({"revision": head.revision, "keys": head.keys, "file": path}));
-            let (keys, are) = (count(head.keys, "key", "keys"), if head.keys == 1 { "is" } else { "are" });
+            let keys = count(head.keys, "key", "keys");
+            let are = if head.keys == 1 { "is" } else { "are" };
             out.say(&format!("{keys} at revision {} {are} saved in {}", head.revision, path.display()));
             Ok(())
         }

@@ -83,9 +83,10 @@ pub(super) async fn new(args: &Args, out: &Out, verb: &New) -> Result<(), Failed
     let stem = verb.package.as_str().strip_suffix(".toml").and_then(|stem| stem.parse().ok());
     let name: PackageName = stem.unwrap_or_else(|| verb.package.clone());
     let mut warnings: Vec<String> = relative_paths(&verb.command).collect();
-    let nodes = match verb.nodes.is_empty() {
-        true => cluster_nodes(args, &name, &mut warnings).await?,
-        false => verb.nodes.iter().map(|node| node.trim().to_owned()).collect(),
+    let nodes = if verb.nodes.is_empty() {
+        cluster_nodes(args, &name, &mut warnings).await?
+    } else {
+        verb.nodes.iter().map(|node| node.trim().to_owned()).collect()
     };
     let text = match &verb.template {
         Some(template) => templates::fill(template, &name, &nodes, verb)?,
@@ -97,11 +98,15 @@ pub(super) async fn new(args: &Args, out: &Out, verb: &New) -> Result<(), Failed
     changed::note(true);
 
     out.say(&format!("wrote {} with nodes {}", path.display(), nodes.join(", ")));
-    warnings.iter().for_each(|warning| out.warn(warning));
+    for warning in &warnings {
+        out.warn(warning);
+    }
     let next = next_steps(&package, verb);
     let width = next.iter().map(|(command, _)| command.len()).max().unwrap_or(0);
     out.say(if verb.template.is_some() { "Edit it as its comments describe, then:" } else { "Next:" });
-    next.iter().for_each(|(command, purpose)| out.say(&format!("  {command:width$}  # {purpose}")));
+    for (command, purpose) in &next {
+        out.say(&format!("  {command:width$}  # {purpose}"));
+    }
     let next: Vec<&String> = next.iter().map(|(command, _)| command).collect();
     let file = path.display().to_string();
     out.value(&json!({ "package": name, "file": file, "nodes": nodes, "warnings": warnings, "next": next }));

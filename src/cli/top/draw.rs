@@ -126,9 +126,10 @@ fn packages(frame: &mut Frame, screen: &Screen, area: Rect, now: WallMillis) {
     let row = |package: &&PackageSummary| {
         let owner = package.owner.as_ref().map_or("-", NodeName::as_str).to_owned();
         let at = package.since.map(|at| since(now, at)).unwrap_or_default();
-        let state = match screen.overview.stale {
-            true => Cell::from(format!("was {}", package.state.word())).style(dim()),
-            false => Cell::from(package.state.word()).style(colour(package)),
+        let state = if screen.overview.stale {
+            Cell::from(format!("was {}", package.state.word())).style(dim())
+        } else {
+            Cell::from(package.state.word()).style(colour(package))
         };
         Row::new([Cell::from(package.name.to_string()), state, owner.into(), at.into(), package.reason.clone().into()])
     };

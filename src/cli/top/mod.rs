@@ -67,7 +67,8 @@ async fn show(
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Use the agent's clock, which may differ from this machine's.
-    let (first_tick, mut now) = (tick.tick().await, began);
+    let first_tick = tick.tick().await;
+    let mut now = began;
     let mut requests: FuturesUnordered<PendingRequest<'_>> = FuturesUnordered::new();
     requests.push(follow(client, String::new()).boxed_local());
     loop {

@@ -142,7 +142,8 @@ pub struct Screen {
 impl Screen {
     /// Starts with the first package selected.
     pub fn new(overview: Overview) -> Self {
-        let (filter, overlay) = (String::new(), Overlay::None);
+        let filter = String::new();
+        let overlay = Overlay::None;
         let mut screen = Self {
             overview,
             lost: None,
@@ -305,7 +306,8 @@ pub mod tests {
     /// A cluster of three nodes with these packages. The prefix `!` marks a package as unavailable.
     pub fn overview(packages: &[&str]) -> Overview {
         let package = |text: &&str| {
-            let (name, missed) = (text.trim_start_matches('!'), text.starts_with('!'));
+            let name = text.trim_start_matches('!');
+            let missed = text.starts_with('!');
             json!({
                 "name": name, "state": if missed { "failing_over" } else { "running" }, "missed": missed,
                 "owner": if missed { None } else { Some("n1") }, "token": 7, "since": 1000, "reason": "n1 is silent",

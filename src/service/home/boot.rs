@@ -80,9 +80,10 @@ pub fn stop(args: &Args) -> ExitCode {
             warn_if_alone(&node_args(&home, VerbArgs::List)).await;
             say(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
-        match end(&home, STOP_WITHIN).await? {
-            true => say("stopped; repeat the command with `start` in place of `stop` to start this node again"),
-            false => say("no node is running in this directory: nothing was stopped"),
+        if end(&home, STOP_WITHIN).await? {
+            say("stopped; repeat the command with `start` in place of `stop` to start this node again");
+        } else {
+            say("no node is running in this directory: nothing was stopped");
         }
         Ok(())
     })
@@ -152,7 +153,9 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
             Supervisor::Directory(home) => resume(&home).await,
         };
     }
-    node_list.remarks.iter().for_each(|remark| say(remark));
+    for remark in &node_list.remarks {
+        say(remark);
+    }
     let node = Node { name: name.clone(), listen, http: None, snapshot_period: node_list.snapshot_period };
     if matches!(&supervisor, Supervisor::Directory(home) if serving_pid(home)?.is_none()) {
         can_listen(&node)?;
@@ -162,9 +165,10 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
     home.write(&node)?;
     let founder = node_list.founder();
     let founds = founder == name;
-    say(&match founds {
-        true => format!("{name} creates the cluster because its name sorts first in conf/cluster_nodes"),
-        false => format!("{name} joins the cluster of {founder}"),
+    say(&if founds {
+        format!("{name} creates the cluster because its name sorts first in conf/cluster_nodes")
+    } else {
+        format!("{name} joins the cluster of {founder}")
     });
     let (bootstrap, unless) = if founds { (Bootstrap::Init, others) } else { (Bootstrap::Join(others), Vec::new()) };
     let options = BootstrapOptions { bootstrap, patient: true, unless, profile: node_list.profile, witness: false };
@@ -172,9 +176,10 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
         Supervisor::Systemd => {
             systemctl("start")?;
             timeout(BOOT_WITHIN, enter(&home, &options)).await.unwrap_or_else(|_| {
-                let when = match founds {
-                    true => "the problem above is fixed".to_owned(),
-                    false => format!("first-boot has run on {founder}"),
+                let when = if founds {
+                    "the problem above is fixed".to_owned()
+                } else {
+                    format!("first-boot has run on {founder}")
                 };
                 Err(Failed::waiting(format!(
                     "{name} is still not in a cluster after {BOOT_WITHIN:?}: run first-boot here again once {when}"
@@ -298,7 +303,9 @@ fn print_progress(log: &Path, from: u64) -> u64 {
     let Ok(text) = read_from(log, from) else { return 0 };
     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
     let lines = String::from_utf8_lossy(&text[..whole]);
-    lines.lines().filter_map(|line| line.strip_prefix(MESSAGE_PREFIX)).for_each(say);
+    for message in lines.lines().filter_map(|line| line.strip_prefix(MESSAGE_PREFIX)) {
+        say(message);
+    }
     whole as u64
 }
 

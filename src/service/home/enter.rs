@@ -74,7 +74,9 @@ impl PrintedReasons {
         let first = self.0.is_empty();
         if self.0.len() < REASONS_MAX && self.0.insert(why.message.clone()) {
             super::serve::say(&format!("{what}: {}", why.message));
-            advice().filter(|_| first).iter().for_each(|text| super::serve::say(text));
+            if let Some(text) = advice().filter(|_| first) {
+                super::serve::say(&text);
+            }
         }
     }
 }
@@ -101,7 +103,8 @@ enum Round {
 /// Timeouts and rejections are inconclusive. For several consecutive rounds, each node must either report that it has
 /// no cluster or refuse the connection.
 async fn discover_cluster(home: &Home, options: &BootstrapOptions) -> Discovery {
-    let (mut printed, mut confirmations) = (PrintedReasons::default(), 0);
+    let mut printed = PrintedReasons::default();
+    let mut confirmations = 0;
     while !options.unless.is_empty() && confirmations < CONFIRMATION_ROUNDS {
         let round = round(home, &options.unless).await;
         if home.has_state() {
@@ -158,7 +161,8 @@ async fn join_any(
     options: &BootstrapOptions,
     mut tokens: TokenCache,
 ) -> Result<(), Failed> {
-    let (patient, witness) = (options.patient, options.witness);
+    let patient = options.patient;
+    let witness = options.witness;
     let mut printed = PrintedReasons::default();
     loop {
         let ask = async |other: &str| token_of(home, other).await;
@@ -288,7 +292,8 @@ mod tests {
 
     #[tokio::test]
     async fn token_is_reused_until_it_is_refused_or_its_issuer_is_unreachable() {
-        let (others, asked) = (["n1".to_owned(), "n2".to_owned()], Cell::new(0));
+        let others = ["n1".to_owned(), "n2".to_owned()];
+        let asked = Cell::new(0);
         let ask = async |_: &str| {
             asked.set(asked.get() + 1);
             Ok(JoinToken::issue([1; 32], "127.0.0.1:7420".parse().unwrap()))

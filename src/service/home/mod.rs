@@ -145,8 +145,12 @@ impl Node {
             "# Configuration of the node in this directory. pkgctl's conf/agent.toml explains every key.\n".to_owned();
         // Writing to a string does not fail.
         let _ = writeln!(text, "name = \"{}\"\nlisten = \"{}\"", self.name, self.listen);
-        let _ = self.http.iter().try_for_each(|http| writeln!(text, "http_listen = \"{http}\""));
-        let _ = self.snapshot_period.iter().try_for_each(|period| writeln!(text, "snapshot_period = {period}"));
+        if let Some(http) = &self.http {
+            let _ = writeln!(text, "http_listen = \"{http}\"");
+        }
+        if let Some(period) = &self.snapshot_period {
+            let _ = writeln!(text, "snapshot_period = {period}");
+        }
         text
     }
 }

@@ -49,7 +49,9 @@ pub(super) fn read(dir: &Path) -> Result<NodeList, Failed> {
 }
 
 fn parse(list: &str, election: Option<&str>, snapshots: Option<&str>) -> Result<NodeList, Vec<String>> {
-    let (mut nodes, mut problems, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut nodes = Vec::new();
+    let mut problems = Vec::new();
+    let mut seen = BTreeSet::new();
     for word in list.lines().map(|line| line.split('#').next().unwrap_or("")).flat_map(str::split_whitespace) {
         match NodeName::new(word) {
             Ok(_) if !seen.insert(word) => problems.push(format!("conf/cluster_nodes: {word} is listed twice")),
@@ -64,7 +66,8 @@ fn parse(list: &str, election: Option<&str>, snapshots: Option<&str>) -> Result<
         let given = text.map(str::trim).filter(|text| !text.is_empty())?;
         let read = given.parse::<u32>().ok().filter(|number| range.contains(number));
         if read.is_none() {
-            let (least, most) = (range.start(), range.end());
+            let least = range.start();
+            let most = range.end();
             problems.push(format!("conf/{name}: '{}' is not a number from {least} to {most}", given.escape_debug()));
         }
         read

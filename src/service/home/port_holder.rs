@@ -89,27 +89,29 @@ impl PortHolder {
     }
 
     async fn connections(&self) {
-        let (mut open, mut tell) = (JoinSet::new(), interval(TELL_EVERY));
+        let mut open = JoinSet::new();
+        let mut tell = interval(TELL_EVERY);
         loop {
             tokio::select! {
-                accepted = self.tcp.accept() => match accepted {
-                    Ok((stream, from)) if open.len() < PENDING_CONNECTIONS_MAX => {
-                        let (nodes, refusals) = (self.nodes.clone(), self.refusals.clone());
-                        open.spawn(async move {
-                            if let Err(why) = nodes.route_connection(stream, from).await {
-                                refusals.add(from, &format!("a connection was dropped: {why}"));
-                            }
-                        });
-                    }
-                    Ok((_, from)) => self.refusals.add(from, "a connection was dropped: too many idle connections"),
-                    Err(e) => {
-                        tracing::warn!("cannot accept a connection: {e}; retrying");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                _ = tell.tick() => self.refusals.tell(TELL_EVERY),
-                Some(_) = open.join_next() => {}
-            }
+                            accepted = self.tcp.accept() => match accepted {
+                                Ok((stream, from)) if open.len() < PENDING_CONNECTIONS_MAX => {
+            let nodes = self.nodes.clone();
+            let refusals = self.refusals.clone();
+                                    open.spawn(async move {
+                                        if let Err(why) = nodes.route_connection(stream, from).await {
+                                            refusals.add(from, &format!("a connection was dropped: {why}"));
+                                        }
+                                    });
+                                }
+                                Ok((_, from)) => self.refusals.add(from, "a connection was dropped: too many idle connections"),
+                                Err(e) => {
+                                    tracing::warn!("cannot accept a connection: {e}; retrying");
+                                    sleep(ACCEPT_PAUSE).await;
+                                }
+                            },
+                            _ = tell.tick() => self.refusals.tell(TELL_EVERY),
+                            Some(_) = open.join_next() => {}
+                        }
         }
     }
 
@@ -282,7 +284,8 @@ mod tests {
 
     /// Starts a holder. Returns its address and a function that connects a node to it.
     async fn start_holder() -> (SocketAddr, impl Fn(&ToHolder) -> AsyncFd<SharedPort>, tempfile::TempDir) {
-        let (dir, (tell, told)) = (tempfile::tempdir().unwrap(), oneshot::channel());
+        let dir = tempfile::tempdir().unwrap();
+        let (tell, told) = oneshot::channel();
         let path = dir.path().join("port/sock");
         let way = path.clone();
         tokio::spawn(async move {

@@ -99,7 +99,8 @@ fn prepare_secret(home: &Home, bootstrap: &Bootstrap, verb: &Serve) -> Result<()
     match bootstrap {
         Bootstrap::Init => {
             let secret = home.secret_or_new()?;
-            let (mark, file) = (secret.mark(), home.places.secret_file());
+            let mark = secret.mark();
+            let file = home.places.secret_file();
             say(&format!("shared secret with fingerprint {mark}: nodes with a copy of {} may join", file.display()));
             Ok(())
         }

@@ -105,7 +105,8 @@ pub(super) fn detach(home: &Home, words: &[String]) -> Result<Started, Failed> {
     };
     own_files::dir(&home.places.log_dir(), 0o755).map_err(bad)?;
     let out = own_files::append(&log).map_err(bad)?;
-    let (err, from) = (out.try_clone().map_err(bad)?, out.metadata().map_err(bad)?.len());
+    let err = out.try_clone().map_err(bad)?;
+    let from = out.metadata().map_err(bad)?.len();
     let mut command = Command::new("/proc/self/exe");
     // Use the canonical path, since a link may change, and leave the working directory so that it can be unmounted.
     command.args(["serve", "--detached"]).args(words).arg(&home.dir).current_dir("/");

@@ -110,7 +110,9 @@ const HTTP_PROMPT: &str = "This node can also serve the key/value store over HTT
     Anyone who can reach that port can read and write keys.\nEnter host:port to enable it, or nothing to leave it off> ";
 
 fn new(verb: &Serve, prompt: &mut impl Prompt) -> Result<Node, Failed> {
-    let (mut http, mut raft, mut id) = (verb.http_addr.clone(), verb.raft_addr.clone(), verb.id.clone());
+    let mut http = verb.http_addr.clone();
+    let mut raft = verb.raft_addr.clone();
+    let mut id = verb.id.clone();
     match verb.like {
         Some(Like::Raftdb) => {
             http = http.or_else(|| Some(RAFTDB_HTTP.to_owned()));

@@ -151,7 +151,8 @@ async fn run(home: &Home, node: &Node, joining: Joining<'_>) -> Result<(), Faile
     let mut rescan = interval(POLL_INTERVAL);
     rescan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let joined = {
-        let (holding, joining) = (port.run(), joining.run());
+        let holding = port.run();
+        let joining = joining.run();
         tokio::pin!(holding, joining);
         loop {
             tokio::select! {
@@ -186,7 +187,8 @@ impl Nodes {
         for dir in present {
             if !self.running.contains_key(dir) {
                 let (stop, stop_requests) = watch::channel(0);
-                let (home, holder) = (Home::at(dir), self.holder.clone());
+                let home = Home::at(dir);
+                let holder = self.holder.clone();
                 self.ended.spawn_local(async move {
                     serve_with_restarts(&home, &holder, stop_requests).await;
                     home.dir
@@ -195,7 +197,9 @@ impl Nodes {
             }
         }
         let gone = self.running.iter().filter(|(dir, _)| !present.contains(dir) || was_removed(dir));
-        gone.for_each(|(_, stop)| stop.send_modify(|times| *times = 1));
+        for (_, stop) in gone {
+            stop.send_modify(|times| *times = 1);
+        }
     }
 
     /// Cleans up after a node that stopped because its directory is gone or its cluster removed it.
@@ -218,14 +222,17 @@ impl Nodes {
     }
 
     async fn end(mut self) {
-        self.running.values().for_each(|stop| stop.send_modify(|times| *times = 1));
+        for stop in self.running.values() {
+            stop.send_modify(|times| *times = 1);
+        }
         while self.ended.join_next().await.is_some() {}
     }
 }
 
 /// Runs one node until it is stopped, and restarts it after a failure without affecting the others.
 async fn serve_with_restarts(home: &Home, holder: &Path, mut stop_requests: StopRequests) {
-    let (mut pause, mut last_error) = (RESTART_BACKOFF.first, String::new());
+    let mut pause = RESTART_BACKOFF.first;
+    let mut last_error = String::new();
     while *stop_requests.borrow() == 0 {
         let begun = boot_now();
         let Err(failed) = serve(home, holder, stop_requests.clone()).await else { return };
@@ -254,7 +261,8 @@ async fn serve_with_restarts(home: &Home, holder: &Path, mut stop_requests: Stop
 async fn serve(home: &Home, holder: &Path, stop_requests: StopRequests) -> Result<(), Failed> {
     let _serving =
         take(home)?.map_err(|pid| Failed::rejected(format!("the directory is already in use by process {pid}")))?;
-    let (link, new) = (home.places.shared_port(), home.places.run_dir().join("shared-port.new"));
+    let link = home.places.shared_port();
+    let new = home.places.run_dir().join("shared-port.new");
     let _ = fs::remove_file(&new);
     // Replace the link atomically, because a running keeper exits if it disappears.
     symlink(holder, &new)

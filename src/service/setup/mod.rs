@@ -156,9 +156,10 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     start::start()?;
     progress("the keeper and agent are running and enabled at boot");
     let open = Firewall::found().map(|firewall| firewall.open(listen.port())).unwrap_or_default();
-    match open.is_empty() {
-        true => progress(&format!("port {}, tcp and udp, must be open between the nodes", listen.port())),
-        false => progress(&format!("open the firewall for the other nodes:\n  {}", open.join("\n  "))),
+    if open.is_empty() {
+        progress(&format!("port {}, tcp and udp, must be open between the nodes", listen.port()));
+    } else {
+        progress(&format!("open the firewall for the other nodes:\n  {}", open.join("\n  ")));
     }
     let is_member = Places::under(None).state_dir().join("node.json").exists();
     progress(match (is_upgrade, is_member) {

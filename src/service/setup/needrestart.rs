@@ -30,7 +30,8 @@ mod tests {
     #[test]
     fn the_keeper_lease_units_and_units_of_packages_are_excluded() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, drop_ins) = (dir.path().join("conf.d/pkgctl.conf"), dir.path().join("db@15-main.service.d"));
+        let file = dir.path().join("conf.d/pkgctl.conf");
+        let drop_ins = dir.path().join("db@15-main.service.d");
         assert!(install(&file).unwrap().is_some() && install(&file).unwrap().is_none());
         std::fs::create_dir(&drop_ins).unwrap();
         std::fs::write(drop_ins.join("60-pkgctl.conf"), "").unwrap();

@@ -47,7 +47,9 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     shared::remove_empty(shared_dir);
     systemctl(&[&["daemon-reload"]])?;
     if !args.json {
-        removed.iter().for_each(|path: &PathBuf| say(&format!("removed {}", path.display())));
+        for path in &removed {
+            say(&format!("removed {}", path.display()));
+        }
         say(&format!("configuration, logs and data were kept; to delete them: rm -r {KEPT_DIRECTORIES}"));
     }
     Ok(Done { removed, ..Done::default() })

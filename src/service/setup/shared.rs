@@ -94,7 +94,9 @@ mod tests {
         all.extend(scripts.map(|entry| dir.join("cloud").join(entry.unwrap().file_name())));
         assert_eq!(written, all);
         assert!(install(&dir).unwrap().is_empty(), "what is there stays");
-        paths(&dir).for_each(|path| fs::remove_file(path).unwrap());
+        for path in paths(&dir) {
+            fs::remove_file(path).unwrap();
+        }
         remove_empty(&dir);
         assert!(!dir.exists());
     }

@@ -53,7 +53,8 @@ fn failure_reason(ended: io::Result<Output>) -> Option<String> {
 fn recent_journal(since: WallMillis) -> Option<String> {
     let runs = |unit: &str| Command::new("systemctl").args(["is-active", "--quiet", unit]).status();
     let written = |unit: &&str| {
-        let (of, since) = (format!("_SYSTEMD_UNIT={unit}"), format!("--since=@{}", since.0 / 1000));
+        let of = format!("_SYSTEMD_UNIT={unit}");
+        let since = format!("--since=@{}", since.0 / 1000);
         let words = ["--quiet", "--no-pager", "--output=cat", LINES, &since, &of];
         let said = Command::new("journalctl").args(words).output().ok()?;
         format_journal(unit, &String::from_utf8_lossy(&said.stdout))
