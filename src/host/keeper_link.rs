@@ -183,9 +183,9 @@ fn spawn(keeper: &KeeperStart) -> io::Result<Child> {
     let log = super::own_files::append(&path)?;
     let mut command = Command::new("/proc/self/exe");
     // systemd's variables apply only to the agent.
-    super::systemd::ENVIRONMENT.iter().for_each(|name| {
+    for name in super::systemd::ENVIRONMENT {
         command.env_remove(name);
-    });
+    }
     command
         .arg0("pkgctl")
         .arg("keeper")

@@ -81,7 +81,9 @@ fn create_device() -> Result<(File, u32)> {
     let device = File::options().read(true).write(true).open(TUN)?;
     // SAFETY: all zeros are a valid `ifreq`.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
-    request.ifr_name.iter_mut().zip(DEVICE_NAME).for_each(|(to, from)| *to = c_char::from_ne_bytes([*from]));
+    for (to, from) in request.ifr_name.iter_mut().zip(DEVICE_NAME) {
+        *to = c_char::from_ne_bytes([*from]);
+    }
     request.ifr_ifru.ifru_flags = c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI)?;
     // SAFETY: TUNSETIFF reads and writes one `ifreq`.
     Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), libc::TUNSETIFF, &raw mut request) })?;

@@ -234,12 +234,13 @@ fn check_status_action(path: &str) -> Result<(), Problem> {
     let text = read_prefix(path, SCRIPT_MAX_BYTES);
     let reads_others =
         text.lines().map(str::trim_start).any(|line| line.starts_with(". ") || line.starts_with("source "));
-    match text.contains("start)") && !text.contains("status") && !reads_others {
-        true => Err((
+    if text.contains("start)") && !text.contains("status") && !reads_others {
+        Err((
             format!("{path} has no `status` action, which pkgctl uses to check whether the service is running"),
             "add a `status)` case that exits with 0 if the service is running and 1 if it is stopped".to_owned(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -199,10 +199,7 @@ pub fn show_words(words: &[&str]) {
 /// ESRCH if the parent has already exited. The caller must then exit.
 pub fn die_with_parent(parent: Pid) -> Result<(), Errno> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    match getppid() == parent {
-        true => Ok(()),
-        false => Err(Errno::ESRCH),
-    }
+    if getppid() == parent { Ok(()) } else { Err(Errno::ESRCH) }
 }
 
 /// Blocks all signals, so that only SIGKILL terminates this process.

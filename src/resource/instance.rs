@@ -136,7 +136,9 @@ impl Instance {
 
     /// Adds the result of an inspection.
     pub fn observe(&mut self, seen: Observation, now_us: u64) {
-        seen.launches.into_iter().for_each(|launch| self.record_launch(launch));
+        for launch in seen.launches {
+            self.record_launch(launch);
+        }
         // A service that has crashed has no processes either. Its health check gets time to notice that first.
         let patience = self.resource.check.as_ref().map(|check| check.every.duration() * (check.failures + 1));
         let known = &mut self.evidence;
@@ -205,9 +207,10 @@ impl Instance {
         let Evidence { launches, units, processes, .. } = &self.evidence;
         if let Some(unit) = units.first() {
             let (all, unit) = (list(units), unit.trim_end_matches(".service"));
-            let remedy = match self.used_systemd_run() {
-                true => "start the command directly instead of with systemd-run".to_owned(),
-                false => format!("define it as a resource of its own with kind = \"systemd\" and unit = \"{unit}\""),
+            let remedy = if self.used_systemd_run() {
+                "start the command directly instead of with systemd-run".to_owned()
+            } else {
+                format!("define it as a resource of its own with kind = \"systemd\" and unit = \"{unit}\"")
             };
             return Some(format!(
                 "systemd runs {all} for this resource, so the service would keep running if the node lost its lease: \

@@ -154,7 +154,9 @@ mod tests {
     fn queries_and_commands_that_keep_their_children_are_not_launches() {
         let harmless = "systemctl is-active a|systemctl reload a|systemctl enable a|systemd-run --scope a|docker ps|\
                         docker exec app start|podman run app|at -l|nginx start";
-        harmless.split('|').for_each(|line| assert_eq!(parse(line), None, "{line}"));
+        for line in harmless.split('|') {
+            assert_eq!(parse(line), None, "{line}");
+        }
         assert_eq!(Launch::parse("at", &words("atrm 3")), None);
     }
 

@@ -47,9 +47,10 @@ impl Now {
 /// up.
 pub fn advance(now: Now, last: Raw, raw: Raw) -> (Now, Raw) {
     // Suspended time only grows; a loose reading may overstate it.
-    let suspended = match raw.tight && raw.suspended > last.suspended.saturating_add(SUSPEND_NOISE_NS) {
-        true => raw.suspended,
-        false => last.suspended,
+    let suspended = if raw.tight && raw.suspended > last.suspended.saturating_add(SUSPEND_NOISE_NS) {
+        raw.suspended
+    } else {
+        last.suspended
     };
     let by_boot = raw.boot.saturating_sub(last.boot);
     let by_raw = raw.raw.saturating_sub(last.raw).saturating_add(suspended - last.suspended);

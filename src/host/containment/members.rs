@@ -85,10 +85,13 @@ fn in_unit(table: &Table, unit: &str) -> BTreeSet<Pid> {
 
 fn in_leash(table: &Table, mut all: BTreeSet<Pid>, main: Option<Pid>, hold: Hold<'_>) -> BTreeSet<Pid> {
     all.retain(|pid| table.stat(*pid).is_some_and(|stat| stat.name != LEASH_INIT));
-    let is_service = |pid: &Pid| match Some(*pid) == main {
-        // The main process of a script's leash only keeps the leash open.
-        true => matches!(hold, Hold::Program(_)),
-        false => !is_check(&procfs::package_variables(*pid)) && !procfs::arguments(*pid).is_empty(),
+    let is_service = |pid: &Pid| {
+        if Some(*pid) == main {
+            // The main process of a script's leash only keeps the leash open.
+            matches!(hold, Hold::Program(_))
+        } else {
+            !is_check(&procfs::package_variables(*pid)) && !procfs::arguments(*pid).is_empty()
+        }
     };
     table.with_descendants(table.roots(&all).map(|(pid, _)| pid).filter(is_service))
 }

@@ -166,9 +166,10 @@ fn filesystem(name: &str) -> ProbeOutcome {
 /// A failure is inconclusive, because the server may be reachable only over UDP or through the package's routes.
 fn server(host: &str, port: u16) -> ProbeOutcome {
     let mut addresses = (host, port).to_socket_addrs().into_iter().flatten();
-    match addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_WITHIN).is_ok()) {
-        true => Passed,
-        false => Unknown(format!("cannot connect to port {port} of the server {host}")),
+    if addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_WITHIN).is_ok()) {
+        Passed
+    } else {
+        Unknown(format!("cannot connect to port {port} of the server {host}"))
     }
 }
 
@@ -263,9 +264,10 @@ async fn drbd(resource: &str) -> ProbeOutcome {
 }
 
 fn drbd_version(version: &str) -> ProbeOutcome {
-    match version.starts_with("8.4.") {
-        true => Passed,
-        false => failed(format!("the DRBD module has version {version}"), "use DRBD 8.4, which is part of the kernel"),
+    if version.starts_with("8.4.") {
+        Passed
+    } else {
+        failed(format!("the DRBD module has version {version}"), "use DRBD 8.4, which is part of the kernel")
     }
 }
 

@@ -39,12 +39,10 @@ pub(super) fn free_port(port: u16) -> Result<(), Problem> {
 }
 
 pub(super) fn tun() -> Result<(), Problem> {
-    match Path::new(TUN).exists() {
-        true => Ok(()),
-        false => Err((
-            format!("{TUN} does not exist"),
-            "run `modprobe tun`, or pass the device into the container".to_owned(),
-        )),
+    if Path::new(TUN).exists() {
+        Ok(())
+    } else {
+        Err((format!("{TUN} does not exist"), "run `modprobe tun`, or pass the device into the container".to_owned()))
     }
 }
 

@@ -282,17 +282,21 @@ fn parse_link(message: &LinkMessage) -> Option<Link> {
             LinkAttribute::Controller(index) => link.master = Some(Master { index: *index, kind: String::new() }),
             LinkAttribute::Link(index) => link.below = Some(*index),
             LinkAttribute::LinkNetNsId(_) => is_here = false,
-            LinkAttribute::LinkInfo(all) => all.iter().for_each(|info| match info {
-                LinkInfo::PortKind(port) => kind = port.to_string(),
-                LinkInfo::Kind(own) => link.kind = own.to_string(),
-                LinkInfo::Data(InfoData::Vrf(vrf)) => {
-                    link.table = vrf.iter().find_map(|one| match one {
-                        InfoVrf::TableId(table) => Some(*table),
-                        _ => None,
-                    });
+            LinkAttribute::LinkInfo(all) => {
+                for info in all {
+                    match info {
+                        LinkInfo::PortKind(port) => kind = port.to_string(),
+                        LinkInfo::Kind(own) => link.kind = own.to_string(),
+                        LinkInfo::Data(InfoData::Vrf(vrf)) => {
+                            link.table = vrf.iter().find_map(|one| match one {
+                                InfoVrf::TableId(table) => Some(*table),
+                                _ => None,
+                            });
+                        }
+                        _ => {}
+                    }
                 }
-                _ => {}
-            }),
+            }
             _ => {}
         }
     }

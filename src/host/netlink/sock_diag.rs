@@ -86,9 +86,10 @@ fn endpoints(message: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
     let endpoint = |port_at: usize, address_at: usize| {
         let port = u16::from_be_bytes(*message.get(port_at..)?.first_chunk()?);
         let bytes = message.get(address_at..)?;
-        let address = match is_ipv4 {
-            true => IpAddr::from(*bytes.first_chunk::<4>()?),
-            false => IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+        let address = if is_ipv4 {
+            IpAddr::from(*bytes.first_chunk::<4>()?)
+        } else {
+            IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical()
         };
         Some(SocketAddr::new(address, port))
     };

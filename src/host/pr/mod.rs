@@ -78,12 +78,10 @@ impl BlockDevice {
                 Some(Err(_)) | None => device.lost.push(number),
             }
         }
-        match device.paths.is_empty() {
-            true => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                format!("none of the device's {} paths responds", nodes.len()),
-            )),
-            false => Ok(device),
+        if device.paths.is_empty() {
+            Err(io::Error::new(io::ErrorKind::TimedOut, format!("none of the device's {} paths responds", nodes.len())))
+        } else {
+            Ok(device)
         }
     }
 

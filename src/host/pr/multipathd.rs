@@ -31,9 +31,10 @@ pub fn tell(map: Map, key: ReservationKey) -> Option<bool> {
     let given = format!("{key}:aptpl");
     run_client(&["setprkey", "map", &name, "key", &given])?;
     let uses_key = run_client(&["getprkey", "map", &name])?.starts_with(&key.to_string());
-    match uses_key {
-        true => drop(run_client(&["setprstatus", "map", &name])),
-        false => drop(run_client(&["unsetprkey", "map", &name])),
+    if uses_key {
+        drop(run_client(&["setprstatus", "map", &name]));
+    } else {
+        drop(run_client(&["unsetprkey", "map", &name]));
     }
     Some(uses_key)
 }

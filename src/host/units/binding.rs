@@ -136,12 +136,13 @@ impl Services {
             return Ok(());
         }
         bus.manager.reload().await.map_err(systemd_error)?;
-        match loaded.is_bound(unit).await? {
-            true => Ok(()),
-            false => Err(format!(
+        if loaded.is_bound(unit).await? {
+            Ok(())
+        } else {
+            Err(format!(
                 "systemd did not apply the drop-in {}; check `systemctl cat {unit}` for overrides",
                 bond::path(unit).display()
-            )),
+            ))
         }
     }
 

@@ -148,9 +148,10 @@ async fn begin(bus: &Bus, loaded: &Loaded, unit: &str) -> UnitResult<String> {
         }
         other => failure_reason(loaded, &format!("job result: {other}")).await,
     };
-    match container::is_generated(unit) {
-        true => Err(format!("`podman run` failed ({failure_reason}); `pkgctl logs` shows its message")),
-        false => Err(format!("the unit did not start ({failure_reason}); see `journalctl -u {unit}`")),
+    if container::is_generated(unit) {
+        Err(format!("`podman run` failed ({failure_reason}); `pkgctl logs` shows its message"))
+    } else {
+        Err(format!("the unit did not start ({failure_reason}); see `journalctl -u {unit}`"))
     }
 }
 

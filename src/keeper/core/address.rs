@@ -73,9 +73,12 @@ impl Address {
 
     /// The snapshot entry, unless the address is starting or stopping.
     pub fn snapshot(&self) -> Option<Up> {
-        (self.phase == Phase::Up).then(|| match self.options.is_default() {
-            true => Up::Address(self.ip.clone()),
-            false => Up::AddressWithOptions(self.ip.clone(), self.options.clone()),
+        (self.phase == Phase::Up).then(|| {
+            if self.options.is_default() {
+                Up::Address(self.ip.clone())
+            } else {
+                Up::AddressWithOptions(self.ip.clone(), self.options.clone())
+            }
         })
     }
 

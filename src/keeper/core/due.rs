@@ -79,7 +79,9 @@ impl Core {
         self.update_session(now);
         self.propagate_deadline(now);
         self.holdings.tick(self.leash_deadline(), now.holder, &mut self.out);
-        self.runs.overdue(now.holder).into_iter().for_each(|effect| self.out.push(effect));
+        for effect in self.runs.overdue(now.holder) {
+            self.out.push(effect);
+        }
         self.check_agent(now);
         self.advance_teardown(now);
         self.poll_watchdog(now);

@@ -60,7 +60,9 @@ impl Inventory {
     /// Restores the active resources after an in-place upgrade.
     pub fn resume(up: Vec<UpItem>) -> Self {
         let mut new = Self { last_number: up.iter().map(|item| item.number).max().unwrap_or(0), ..Self::default() };
-        up.into_iter().for_each(|item| new.items.insert(item.into()));
+        for item in up {
+            new.items.insert(item.into());
+        }
         new
     }
 
@@ -76,7 +78,10 @@ impl Inventory {
                 Body::Program(program) => program.start_again(waiter),
                 other @ (Body::Address(_) | Body::Storage(_)) => Some(kind_mismatch(&place, other)),
             };
-            return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
+            if let Some(outcome) = answer {
+                out.answer(waiter, outcome);
+            }
+            return;
         }
         if self.add(&place, Body::Program(Program::starting(waiter)), waiter, out) {
             self.waiting.push_back((place, Start::Program(program)));
@@ -108,7 +113,10 @@ impl Inventory {
                 Body::Address(address) => address.start_again(until, waiter),
                 other @ (Body::Program(_) | Body::Storage(_)) => Some(kind_mismatch(&place, other)),
             };
-            return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
+            if let Some(outcome) = answer {
+                out.answer(waiter, outcome);
+            }
+            return;
         }
         if self.add(&place, Body::Address(Address::starting(ip.clone(), options.clone(), until, waiter)), waiter, out) {
             self.waiting.push_back((place, Start::Address { ip, options, vacated }));
@@ -122,7 +130,10 @@ impl Inventory {
                 Body::Storage(storage) => storage.start_again(waiter),
                 other @ (Body::Program(_) | Body::Address(_)) => Some(kind_mismatch(&place, other)),
             };
-            return answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
+            if let Some(outcome) = answer {
+                out.answer(waiter, outcome);
+            }
+            return;
         }
         if self.add(&place, Body::Storage(Storage::starting(task.clone(), waiter)), waiter, out) {
             self.waiting.push_back((place, Start::Storage(task)));
@@ -235,14 +246,17 @@ impl Inventory {
     fn reschedule(&mut self, place: &Place) {
         let Some(item) = self.items.at(place) else { return };
         self.alarms.set(place, item.wake());
-        match item.awaits_dependents() {
-            true => self.awaiting_dependents.insert(place.clone()),
-            false => self.awaiting_dependents.remove(place),
-        };
+        if item.awaits_dependents() {
+            self.awaiting_dependents.insert(place.clone());
+        } else {
+            self.awaiting_dependents.remove(place);
+        }
     }
 
     fn reschedule_each(&mut self, changed: &[Place]) {
-        changed.iter().for_each(|place| self.reschedule(place));
+        for place in changed {
+            self.reschedule(place);
+        }
     }
 
     /// Stops a program gracefully. Succeeds if the program is absent.
@@ -296,7 +310,9 @@ impl Inventory {
         now: HolderTime,
         out: &mut Outbox,
     ) {
-        answer.into_iter().for_each(|outcome| out.answer(waiter, outcome));
+        if let Some(outcome) = answer {
+            out.answer(waiter, outcome);
+        }
         self.reschedule(place);
         self.drop_cancelled_starts(Some(place), now, out);
     }
@@ -514,7 +530,9 @@ impl Inventory {
         });
         let shown = shown.collect();
         let told: Vec<Place> = self.items.iter().filter(|item| item.is_gone()).map(|item| item.place.clone()).collect();
-        told.iter().for_each(|place| self.remove(place));
+        for place in &told {
+            self.remove(place);
+        }
         shown
     }
 }

@@ -38,7 +38,9 @@ impl Core {
             Message::Ack { .. } | Message::Refuse { .. } => self.own_session.receive(from, &message, now.holder),
             Message::Agreed { session, incarnation } => {
                 let report = self.collections.agreed(session, from, incarnation, now.voter);
-                report.into_iter().for_each(|report| self.out.tell(report));
+                if let Some(report) = report {
+                    self.out.tell(report);
+                }
             }
             Message::AskSet { nonce } => {
                 // Rule 16: confirm only a set that is known under rule 7.

@@ -147,7 +147,9 @@ impl Core {
             Input::Frame(frame) => self.frame(frame, now),
             Input::Program { place: _, event: ProgramEvent::Ran { number, how, said } } => {
                 let ended = self.runs.ended(number, how, said);
-                ended.into_iter().for_each(|(waiter, outcome)| self.out.answer(waiter, outcome));
+                if let Some((waiter, outcome)) = ended {
+                    self.out.answer(waiter, outcome);
+                }
             }
             Input::Program { place, event } => {
                 let passed = self.leash_deadline().is_none_or(|deadline| deadline <= now.holder);

@@ -32,9 +32,10 @@ impl Core {
                 Err(why) => self.out.answer(waiter, OperationOutcome::Refused { why }),
             },
             Op::Run { place, command, within } => {
-                let begun = match self.holdings.at(&place).has_program(&place) {
-                    true => self.runs.begin(place, command, within, waiter, now.holder),
-                    false => Err("cannot run the command: the resource is not running on this node".to_owned()),
+                let begun = if self.holdings.at(&place).has_program(&place) {
+                    self.runs.begin(place, command, within, waiter, now.holder)
+                } else {
+                    Err("cannot run the command: the resource is not running on this node".to_owned())
                 };
                 match begun {
                     Ok(effect) => self.out.push(effect),

@@ -41,7 +41,9 @@ impl Outbox {
     }
 
     pub fn answer_all(&mut self, waiters: Vec<Waiter>, outcome: &OperationOutcome) {
-        waiters.into_iter().for_each(|waiter| self.answer(waiter, outcome.clone()));
+        for waiter in waiters {
+            self.answer(waiter, outcome.clone());
+        }
     }
 
     /// Whether the requesting agent is still attached.

@@ -420,7 +420,9 @@ impl Leashes {
     fn clear(&self, number: u64, entry: Option<InitEntry>) {
         self.jobs.send(move |worker| {
             worker.outputs.close(number);
-            entry.iter().for_each(|entry| worker.inits.remove(entry));
+            if let Some(entry) = &entry {
+                worker.inits.remove(entry);
+            }
             None
         });
     }

@@ -112,7 +112,9 @@ mod tests {
         for n in 0..LINES_MAX + 10 {
             lines.write_all(format!("{n}\n").as_bytes()).unwrap();
         }
-        (0..LINES_MAX + 20).for_each(|_| let_go.send(()).unwrap());
+        for _ in 0..LINES_MAX + 20 {
+            let_go.send(()).unwrap();
+        }
         drop(lines);
         let all: String = read.iter().collect();
         let (kept, told): (Vec<&str>, Vec<&str>) = all.lines().partition(|line| line.parse::<usize>().is_ok());

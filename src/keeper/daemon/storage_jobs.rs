@@ -113,7 +113,9 @@ impl StorageJobs {
             Ok(process) => {
                 self.processes.insert(number, process);
                 self.send(move |storages| {
-                    armed.into_iter().for_each(|at| storages.arm(at));
+                    if let Some(at) = armed {
+                        storages.arm(at);
+                    }
                     storages.begin(number).map(StorageUpdate::Finished).into_iter().collect()
                 });
             }

@@ -90,7 +90,9 @@ impl Storages {
             return None;
         }
         let watching: Vec<u64> = self.live.keys().copied().collect();
-        watching.into_iter().for_each(|number| self.abandon(number));
+        for number in watching {
+            self.abandon(number);
+        }
         let begun = boot_now();
         while !self.discarded.is_empty() && boot_now().since(begun) < WATCHES_END_WITHIN {
             let mut ends = [PollFd::new(self.discarded[0].as_fd(), PollFlags::POLLIN)];
@@ -196,9 +198,13 @@ impl Storages {
     /// Abandons a prepared operation or a monitor.
     pub fn abandon(&mut self, number: u64) {
         let Some(Live { child, place, order, entry }) = self.live.remove(&number) else { return };
-        entry.iter().for_each(|entry| self.inits.remove(entry));
+        if let Some(entry) = &entry {
+            self.inits.remove(entry);
+        }
         self.discard(child);
-        self.watched.iter_mut().filter(|watched| watched.2 == Some(number)).for_each(|watched| watched.2 = None);
+        for watched in self.watched.iter_mut().filter(|watched| watched.2 == Some(number)) {
+            watched.2 = None;
+        }
         if order.act == Act::Do {
             self.remove_from_record(&order.task);
             self.remove_claim(&place, &order.task);
@@ -228,7 +234,9 @@ impl Storages {
         let at = self.watched.iter().position(|(watched, ..)| watched == place)?;
         let (.., number) = self.watched.swap_remove(at);
         let Live { child, entry, .. } = self.live.remove(&number?)?;
-        entry.iter().for_each(|entry| self.inits.remove(entry));
+        if let Some(entry) = &entry {
+            self.inits.remove(entry);
+        }
         let pid = child.pid();
         self.discard(child);
         Some(pid)
@@ -243,12 +251,16 @@ impl Storages {
     /// Records the helper that monitors a LUN.
     pub fn watches(&mut self, place: &Place, by: u64) {
         let watched = self.watched.iter_mut().find(|(watched, ..)| watched == place);
-        watched.into_iter().for_each(|(.., number)| *number = Some(by));
+        if let Some((.., number)) = watched {
+            *number = Some(by);
+        }
     }
 
     /// Moves the monitors' deadline. They must not act after the lease has expired.
     pub fn arm_watches(&self, at: BootTime) {
-        self.live.values().filter(|live| live.order.act == Act::Watch).for_each(|live| live.child.arm(at));
+        for live in self.live.values().filter(|live| live.order.act == Act::Watch) {
+            live.child.arm(at);
+        }
     }
 
     /// A duplicate of a helper's pidfd, for the loop to poll.
@@ -267,12 +279,16 @@ impl Storages {
 
     /// Moves the deadline of every start.
     pub fn arm(&self, at: BootTime) {
-        self.starts().for_each(|live| live.child.arm(at));
+        for live in self.starts() {
+            live.child.arm(at);
+        }
     }
 
     /// Kills the helper of a start.
     pub fn kill(&self, place: &Place) {
-        self.starts().filter(|live| live.place == *place).for_each(|live| live.child.kill());
+        for live in self.starts().filter(|live| live.place == *place) {
+            live.child.kill();
+        }
     }
 
     fn starts(&self) -> impl Iterator<Item = &Live> {
@@ -288,7 +304,9 @@ impl Storages {
         };
         let answer = live.child.ended()?;
         let Live { place, order, entry, .. } = self.live.remove(&number)?;
-        entry.iter().for_each(|entry| self.inits.remove(entry));
+        if let Some(entry) = &entry {
+            self.inits.remove(entry);
+        }
         let TaskReport { outcome, note, is_watched, mark } = answer;
         let event = match (order.act, outcome) {
             (Act::Do, Ok(())) => {
@@ -319,9 +337,12 @@ impl Storages {
             (Act::Abort, outcome) => return Some(StorageOutcome { place, event: None, note: outcome.err() }),
             (Act::Watch, outcome) => {
                 // A monitor that has reported or reached its deadline is replaced while the node has a lease.
-                match is_watched {
-                    true => self.watched.iter_mut().filter(|w| w.2 == Some(number)).for_each(|w| w.2 = None),
-                    false => self.watched.retain(|w| w.2 != Some(number)),
+                if is_watched {
+                    for watched in self.watched.iter_mut().filter(|w| w.2 == Some(number)) {
+                        watched.2 = None;
+                    }
+                } else {
+                    self.watched.retain(|w| w.2 != Some(number));
                 }
                 return Some(StorageOutcome {
                     place,
@@ -355,7 +376,9 @@ pub fn clean(run_dir: &Path, signals: &SignalFd, status: &StartupStatus<'_>) -> 
         let order = Order { act: Act::Undo, task, others: Others::default(), after: None, mark: None, was_found };
         loop {
             let answer = undo(&order, signals, &what)?;
-            answer.note.iter().for_each(|note| tracing::warn!("{note}"));
+            if let Some(note) = &answer.note {
+                tracing::warn!("{note}");
+            }
             match answer.outcome {
                 Ok(()) => break,
                 Err(why) if was_found => {

@@ -19,7 +19,11 @@ pub(super) struct Closer {
 impl Closer {
     pub fn start() -> io::Result<Self> {
         let (taps, inbox): (_, Receiver<Tap>) = sync_channel(WAITING_MAX);
-        thread::Builder::new().name("pkgctl-closer".into()).spawn(move || inbox.into_iter().for_each(drop))?;
+        thread::Builder::new().name("pkgctl-closer".into()).spawn(move || {
+            for tap in inbox {
+                drop(tap);
+            }
+        })?;
         Ok(Self { taps })
     }
 

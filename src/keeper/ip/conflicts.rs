@@ -91,7 +91,9 @@ impl Worker {
         let mut claims = self.conflicts.socket.as_ref().map(|socket| socket.claims(PACKETS_MAX)).unwrap_or_default();
         let mut own = OwnMacs::new(&mut self.route);
         claims.retain(|claim| self.conflicts.addresses.contains(&claim.ip) && !own.contains(claim.claimant));
-        claims.into_iter().for_each(|claim| self.record_conflict(claim));
+        for claim in claims {
+            self.record_conflict(claim);
+        }
     }
 
     fn record_conflict(&mut self, Claim { interface, ip, claimant, from }: Claim) {

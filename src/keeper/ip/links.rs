@@ -187,7 +187,9 @@ impl Worker {
             }
         };
         let gone: Vec<u32> = self.interfaces.indexes().filter(|i| links.iter().all(|link| link.index != *i)).collect();
-        gone.into_iter().for_each(|index| self.link_gone(index));
+        for index in gone {
+            self.link_gone(index);
+        }
         for link in &links {
             self.link_updated(link, false);
         }

@@ -25,7 +25,10 @@ impl Worker {
             let why = format!(
                 "cannot restore the guard's rules after another process changed them: {e}; the address was removed"
             );
-            return self.held.keys().cloned().collect::<Vec<_>>().iter().for_each(|place| self.lapse(place, &why));
+            for place in self.held.keys().cloned().collect::<Vec<_>>() {
+                self.lapse(&place, &why);
+            }
+            return;
         }
         let took = self.now().since(began);
         let by = self.rules.by().map_or_else(|| "possibly by nft flush ruleset".to_owned(), |by| format!("by {by}"));
@@ -92,7 +95,9 @@ impl Worker {
             ),
             Err(e) => {
                 let why = format!("cannot guard the address after interface {old} was renamed to {}: {e}", link.name);
-                places.iter().for_each(|place| self.lapse(place, &why));
+                for place in places {
+                    self.lapse(place, &why);
+                }
             }
         }
     }

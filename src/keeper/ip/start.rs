@@ -97,12 +97,11 @@ impl Worker {
         }
         let (link, is_reached) = self.usable_link(&ip.device)?;
         let others = self.check_absent(ip, link.index)?;
-        let tap = match link.speaks() && is_reached && options.announce.is_arp() {
-            true => {
-                let tap = Tap::open(link.index, ip.address, Hears::BeforeTheGuard);
-                Some(self.closer.wrap(tap.map_err(|e| probe_failed(ip, &link.name, &e))?))
-            }
-            false => None,
+        let tap = if link.speaks() && is_reached && options.announce.is_arp() {
+            let tap = Tap::open(link.index, ip.address, Hears::BeforeTheGuard);
+            Some(self.closer.wrap(tap.map_err(|e| probe_failed(ip, &link.name, &e))?))
+        } else {
+            None
         };
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());

@@ -227,7 +227,9 @@ impl Worker {
                 return;
             }
             self.handle_closed_connections();
-            heard.iter().for_each(|place| self.listen(place));
+            for place in &heard {
+                self.listen(place);
+            }
             self.tick();
             self.detect_conflicts();
             self.confirm_conflicts();

@@ -143,9 +143,10 @@ impl Leash {
             }
             FromInit::Started { op } => {
                 let fd = packet.fds.into_iter().next().ok_or_else(garbled)?;
-                let pid = match loopback_demo::is_node() {
-                    true => pid_of(fd.as_fd()).unwrap_or(0),
-                    false => packet.pid.map_or(0, Pid::as_raw),
+                let pid = if loopback_demo::is_node() {
+                    pid_of(fd.as_fd()).unwrap_or(0)
+                } else {
+                    packet.pid.map_or(0, Pid::as_raw)
                 };
                 self.running.insert(OpId(op), Process::from_fd(fd));
                 self.events.push_back(LeashEvent::Started { op: OpId(op), pid });

@@ -102,9 +102,10 @@ impl Launch {
 fn prepare(request: ExecRequest) -> Option<Prepared> {
     let path = request.environment.get("PATH").map_or(DEFAULT_PATH, String::as_str);
     let program = request.argv.first()?;
-    let candidates = match program.contains('/') {
-        true => vec![CString::new(program.as_str()).ok()?],
-        false => path.split(':').map(|dir| CString::new(format!("{dir}/{program}")).ok()).collect::<Option<_>>()?,
+    let candidates = if program.contains('/') {
+        vec![CString::new(program.as_str()).ok()?]
+    } else {
+        path.split(':').map(|dir| CString::new(format!("{dir}/{program}")).ok()).collect::<Option<_>>()?
     };
     let environment = request.environment.iter().map(|(key, value)| {
         let proper = !key.is_empty() && !key.contains('=');

@@ -55,10 +55,7 @@ const MARGIN_BEST_EFFORT: Duration = Duration::from_millis(150);
 
 /// How long before T a leash kills its processes (rule 22).
 pub fn leash_margin(fifo: bool) -> Duration {
-    match fifo {
-        true => KERNEL_LATENESS + KILL_TIME,
-        false => MARGIN_BEST_EFFORT,
-    }
+    if fifo { KERNEL_LATENESS + KILL_TIME } else { MARGIN_BEST_EFFORT }
 }
 
 #[cfg(test)]

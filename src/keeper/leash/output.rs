@@ -152,7 +152,9 @@ impl Outputs {
         if is_new {
             self.started = Some(boot_now());
             self.copier = Some(Copier::start(&self.exe)?);
-            self.pipes.values_mut().for_each(|pipe| pipe.is_given = false);
+            for pipe in self.pipes.values_mut() {
+                pipe.is_given = false;
+            }
         }
         self.send_pipes();
         Ok(is_new)

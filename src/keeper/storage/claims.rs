@@ -89,20 +89,22 @@ impl Others {
                 "{shown} would hide or be inside {own}, which pkgctl itself needs; choose another mount point"
             ));
         }
-        match place.to_str().is_some_and(is_systems_own) {
-            false => Ok(()),
-            true => Err(format!(
+        if place.to_str().is_some_and(is_systems_own) {
+            Err(format!(
                 "{shown} is a system directory, and a mount would hide files that the system needs; choose another \
                  mount point"
-            )),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
 
 fn shown(mount: &str, place: &Path) -> String {
-    match place == Path::new(mount) {
-        true => mount.to_owned(),
-        false => format!("{mount} resolves to {} on this node, which", place.display()),
+    if place == Path::new(mount) {
+        mount.to_owned()
+    } else {
+        format!("{mount} resolves to {} on this node, which", place.display())
     }
 }
 

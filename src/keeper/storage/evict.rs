@@ -48,9 +48,10 @@ fn removable_mount(filesystem: &FilesystemResource, order: &Order) -> Option<Mou
         order.others.leave_place(&filesystem.mount).ok()?;
         let point = fs::canonicalize(&filesystem.mount).ok()?;
         let top = covering(&filesystem.mount).filter(|top| Path::new(&top.point) == point)?;
-        let is_own = match filesystem.is_bind() {
-            true => covering(&filesystem.device)?.device == top.device,
-            false => is_of(top, &filesystem.device),
+        let is_own = if filesystem.is_bind() {
+            covering(&filesystem.device)?.device == top.device
+        } else {
+            is_of(top, &filesystem.device)
         };
         is_own.then_some(top)
     };

@@ -50,10 +50,7 @@ pub fn start(filesystem: &FilesystemResource, others: &Others) -> Result<Mark, S
 }
 
 fn absent(e: &io::Error) -> String {
-    match block::is_absence(e) {
-        true => "there is no such device on this node; see lsblk".to_owned(),
-        false => e.to_string(),
-    }
+    if block::is_absence(e) { "there is no such device on this node; see lsblk".to_owned() } else { e.to_string() }
 }
 
 /// Creates the mount point if necessary, checks that it is unused, and returns its canonical path.

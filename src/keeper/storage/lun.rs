@@ -96,7 +96,9 @@ pub fn stop(lun: &LunResource, key: ReservationKey, others: &Others) -> TaskRepo
         };
     }
     // Do this before unregistering, or multipathd would register the key again.
-    device.map().into_iter().for_each(|map| multipathd::forget(map, key));
+    if let Some(map) = device.map() {
+        multipathd::forget(map, key);
+    }
     match give_up(&mut device, key) {
         // Acquisition begins with the same command, so an unsupported device was never registered.
         Ok(()) | Err(PrFault::Unsupported { .. }) => Ok(()).into(),
@@ -113,11 +115,12 @@ fn released_with_warning(lun: &LunResource, why: &str) -> TaskReport {
 }
 
 fn absent(e: &io::Error) -> String {
-    match block::is_absence(e) {
-        true => "there is no such device on this node; check that the LUN is mapped to this node (lsblk) and has the \
+    if block::is_absence(e) {
+        "there is no such device on this node; check that the LUN is mapped to this node (lsblk) and has the \
              same name on every node"
-            .to_owned(),
-        false => e.to_string(),
+            .to_owned()
+    } else {
+        e.to_string()
     }
 }
 

@@ -110,7 +110,9 @@ impl Group {
         if self.is_autoactivated {
             changes.push(words(&["vgchange", "--setautoactivation", "n"]));
         }
-        changes.iter_mut().for_each(|change| change.push(name.to_owned()));
+        for change in &mut changes {
+            change.push(name.to_owned());
+        }
         changes
     }
 }

@@ -263,9 +263,10 @@ impl Monitor {
         let mut watched =
             [PollFd::new(self.mark_added.as_fd(), PollFlags::POLLIN), PollFd::new(table.as_fd(), changed)];
         // Ignore the mount table while there is nothing to monitor.
-        let (watched, within) = match is_any {
-            true => (&mut watched[..], PollTimeout::try_from(POLL_INTERVAL).unwrap_or(PollTimeout::MAX)),
-            false => (&mut watched[..1], PollTimeout::NONE),
+        let (watched, within) = if is_any {
+            (&mut watched[..], PollTimeout::try_from(POLL_INTERVAL).unwrap_or(PollTimeout::MAX))
+        } else {
+            (&mut watched[..1], PollTimeout::NONE)
         };
         let _ = poll(watched, within);
         let _ = self.mark_added.read();

@@ -120,9 +120,10 @@ impl Watch {
             if self.unrelated.get(&number) == Some(&identity) {
                 continue;
             }
-            match unit_of(number).as_ref() == Some(unit) {
-                true => all.push(number),
-                false => drop(self.unrelated.insert(number, identity)),
+            if unit_of(number).as_ref() == Some(unit) {
+                all.push(number);
+            } else {
+                self.unrelated.insert(number, identity);
             }
         }
         all
@@ -153,17 +154,16 @@ impl Watch {
 
     fn register_path(&mut self, path: DeviceNumber, identity: Identity) -> Result<PathState, PrFault> {
         let mut device = BlockDevice::open_path(self.map, path).map_err(|e| failed(&e.to_string()))?;
-        let state = match device.is_registered(self.key)? {
-            true => {
-                // An interrupted attempt may have left the path disabled. Failure is harmless for a path outside the
-                // map, which is unused.
-                let _ = device.admit(0);
-                PathState::Good
-            }
-            false => match come_back(&mut device, 0, self.key)? {
+        let state = if device.is_registered(self.key)? {
+            // An interrupted attempt may have left the path disabled. Failure is harmless for a path outside the
+            // map, which is unused.
+            let _ = device.admit(0);
+            PathState::Good
+        } else {
+            match come_back(&mut device, 0, self.key)? {
                 PathOutcome::Admitted => PathState::Back,
                 PathOutcome::Overtaken => return Ok(PathState::Overtaken),
-            },
+            }
         };
         self.good.insert(path, identity);
         Ok(state)

@@ -114,7 +114,9 @@ fn answer(socket: &Packets, answer: &TaskReport) -> Result<(), Errno> {
 
 fn carry_out(order: &Order) -> TaskReport {
     let Order { act, task, others, after, mark, was_found } = order;
-    after.iter().for_each(|pid| await_end(Pid::from_raw(*pid)));
+    if let Some(pid) = after {
+        await_end(Pid::from_raw(*pid));
+    }
     match (task, act) {
         (_, Act::Abort) => mark.as_ref().map_or(Ok(()), network::abort).into(),
         (Task::Lun { lun, key }, Act::Do) => lun::start(lun, *key, others),

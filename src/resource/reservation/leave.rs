@@ -54,9 +54,10 @@ impl GiveUp {
             Stage::Unregister { path, gathered } => {
                 // Errors are ignored: the path may be unregistered already, preempted or down.
                 let _ = lun.unregister(path, key);
-                match path + 1 < lun.paths() {
-                    true => Stage::Unregister { path: path + 1, gathered },
-                    false => Stage::Confirm { gathered },
+                if path + 1 < lun.paths() {
+                    Stage::Unregister { path: path + 1, gathered }
+                } else {
+                    Stage::Confirm { gathered }
                 }
             }
             Stage::Confirm { gathered } => {

@@ -158,10 +158,9 @@ impl Reservations for Port<'_> {
         }
         let held = self.lun.holder.is_some_and(|(holder, _)| victims.contains(&holder));
         // A path that preempts its own key is unregistered too, unless it takes over the reservation.
-        victims
-            .into_iter()
-            .filter(|nexus| !held || *nexus != asking)
-            .for_each(|nexus| self.lun.drop_registration(nexus));
+        for nexus in victims.into_iter().filter(|nexus| !held || *nexus != asking) {
+            self.lun.drop_registration(nexus);
+        }
         if held {
             self.lun.holder = Some((asking, ReservationKind::WriteExclusiveRegistrantsOnly));
         }

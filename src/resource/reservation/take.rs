@@ -182,11 +182,12 @@ impl Take {
             Stage::Confirm => {
                 let held = lun.reservation().map_err(|fault| (fault, Stage::Confirm))?;
                 let kind = ReservationKind::WriteExclusiveRegistrantsOnly;
-                match held == Some(Reservation { key: self.key, kind }) {
+                if held == Some(Reservation { key: self.key, kind }) {
                     // A key without the heir bit is removed on release, so it gets here only if no other key was ever
                     // seen.
-                    true => Ok(Stage::Over(Ok(()))),
-                    false => Ok(self.retry(Stage::Survey { reserved: false })),
+                    Ok(Stage::Over(Ok(())))
+                } else {
+                    Ok(self.retry(Stage::Survey { reserved: false }))
                 }
             }
             // Stay registered, so that the next owner becomes an heir, even if its acquisition is already in progress.
@@ -265,9 +266,10 @@ impl Take {
         }
         let foreign: Vec<ReservationKey> =
             others.iter().copied().filter(|key| self.key.sibling(*key).is_none()).collect();
-        match foreign.is_empty() || self.policy.preempt_foreign {
-            true => Ok(others),
-            false => Err(TakeError::Foreign { keys: foreign }),
+        if foreign.is_empty() || self.policy.preempt_foreign {
+            Ok(others)
+        } else {
+            Err(TakeError::Foreign { keys: foreign })
         }
     }
 

@@ -142,7 +142,9 @@ fn explore(start: World, check: impl Fn(&World)) -> usize {
                 continue;
             }
             if nodes[at].has_owned && !had_owned {
-                nodes[..at].iter_mut().for_each(|old| old.is_overtaken |= old.phase == Phase::Owning);
+                for old in &mut nodes[..at] {
+                    old.is_overtaken |= old.phase == Phase::Owning;
+                }
             }
             next.push((lun, nodes));
         }
@@ -211,7 +213,9 @@ fn recovering_path_must_be_blocked_to_keep_a_preempted_owner_out() {
         let mut old = Node::with_a_lost_path(&mut lun, 1, 5);
         while old.step(&mut lun, false) {}
         // The old owner blocks the path, confirms that it holds the LUN, and stalls.
-        (0..2).for_each(|_| assert!(old.step_recovery(&mut lun)));
+        for _ in 0..2 {
+            assert!(old.step_recovery(&mut lun));
+        }
         if !is_barred {
             lun.ports(&old.paths).admit(1).unwrap();
         }
@@ -228,7 +232,11 @@ fn acquisition_uses_working_paths_and_release_unregisters_all() {
     let paths: Vec<Nexus> = (1..=8).map(Nexus).collect();
     for dead in [&paths[..0], &paths[..1], &paths[3..5], &paths[..7], &paths[1..]] {
         let mut lun = MemoryLun::new();
-        let set = |lun: &mut MemoryLun, is_dead| dead.iter().for_each(|path| lun.set_dead(*path, is_dead));
+        let set = |lun: &mut MemoryLun, is_dead| {
+            for path in dead {
+                lun.set_dead(*path, is_dead);
+            }
+        };
         // The paths are down during the acquisition and up during the release, and then the reverse.
         for (first, then) in [(true, false), (false, true)] {
             set(&mut lun, first);
@@ -241,7 +249,9 @@ fn acquisition_uses_working_paths_and_release_unregisters_all() {
         }
     }
     let mut lun = MemoryLun::new();
-    paths.iter().for_each(|path| lun.set_dead(*path, true));
+    for path in &paths {
+        lun.set_dead(*path, true);
+    }
     let none = take(&mut lun.ports(&paths), key(1, 5), POLICY);
     assert!(matches!(none, Err(TakeError::Device { .. })), "{none:?}");
 }

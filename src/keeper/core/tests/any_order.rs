@@ -147,7 +147,9 @@ impl World {
             Step::Time(ms) => b.run(ms),
             Step::Frozen(ms) => b.frozen(ms),
             Step::Renewed => {
-                self.renewal.take().into_iter().for_each(|(session, seq)| b.ack(2, session, seq));
+                if let Some((session, seq)) = self.renewal.take() {
+                    b.ack(2, session, seq);
+                }
                 b.run(100);
             }
             Step::Attach => drop(b.attach()),

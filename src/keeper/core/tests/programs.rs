@@ -220,9 +220,10 @@ fn an_address_left_by_a_lapse_or_rollback_is_reported_and_blocks_the_release() {
         let id = b.op(Op::StartIp { place: i.clone(), ip: ip() });
         b.address(&i, if was_up { AddressEvent::Up } else { AddressEvent::Set });
         b.address(&i, AddressEvent::Stuck { why: "busy".to_owned() });
-        match was_up {
-            true => assert_eq!(ends(&mut b), ["ip lapsed"]),
-            false => assert_eq!(b.outcome(id), Some(OperationOutcome::Failed { why: "busy".to_owned() })),
+        if was_up {
+            assert_eq!(ends(&mut b), ["ip lapsed"]);
+        } else {
+            assert_eq!(b.outcome(id), Some(OperationOutcome::Failed { why: "busy".to_owned() }));
         }
         assert!(is_refused(&b.ask(release())));
         b.live(2_000);
@@ -256,7 +257,9 @@ fn an_operation_of_an_earlier_connection_is_not_answered_to_the_next() {
 fn unleased_programs_outlive_sessions_and_stop_with_the_keeper() {
     let (mut b, session) = Bench::leased();
     let (owned, everywhere) = (place("p", "a", 9, session), place("p", "b", 0, SessionId::NONE));
-    [&owned, &everywhere].iter().for_each(|place| b.running(place, 7));
+    for place in [&owned, &everywhere] {
+        b.running(place, 7);
+    }
     assert_eq!(b.attach().running.len(), 2);
     b.done();
 

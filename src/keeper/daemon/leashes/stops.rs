@@ -106,14 +106,18 @@ impl Stop {
         self.poll_at = now + POLL_INTERVAL;
         self.signalled.retain(|_, process| !process.ended());
         if now >= self.bypass_shells_at {
-            std::mem::take(&mut self.behind_shells).into_iter().for_each(|child| self.pass_on(child));
+            for child in std::mem::take(&mut self.behind_shells) {
+                self.pass_on(child);
+            }
         }
         if self.has_main_exited {
             // Twice, because one pass over /proc can miss a process that is being reparented.
             if (0..2).all(|_| child_pids(self.init.pid).is_empty()) {
                 let _ = self.init.process.kill();
             } else {
-                self.init.children().into_iter().for_each(|orphan| self.pass_on(orphan));
+                for orphan in self.init.children() {
+                    self.pass_on(orphan);
+                }
             }
         }
         !self.init.process.ended()
@@ -140,7 +144,9 @@ impl Stop {
             let _ = member.process.signal(signal);
         }
         self.signalled.insert(member.pid, member.process);
-        instead.into_iter().for_each(|child| self.pass_on(child));
+        for child in instead {
+            self.pass_on(child);
+        }
     }
 }
 
