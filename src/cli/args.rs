@@ -4,42 +4,47 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
+use super::administration::{fence, kv, raft};
 use super::client::Client;
+use super::definitions::import;
+use super::everyday::maintenance;
 use super::exit::Failed;
+use super::installation::{first_boot, serve, witness};
+use super::monitoring::{history, plan, ui};
 use super::reach::{Endpoints, Selection, endpoint};
-use super::{drill, fence, first_boot, history, import, kv, maintenance, notify, plan, raft, serve, tune, ui, witness};
+use super::testing::{drill, notify, tune};
 pub use crate::cli::compat::in_args::*;
 use crate::config::Places;
 
-pub use super::agent::AgentArgs;
-pub use super::apply::Apply;
-pub use super::check::CheckArgs;
-pub use super::cluster::{ClusterArgs, ClusterInit, ClusterJoin, ClusterRemove};
+pub use super::administration::cluster::{ClusterArgs, ClusterInit, ClusterJoin, ClusterRemove};
+pub use super::administration::fence::{FenceActionArg, FenceArgs, FenceConfirm, FenceEnd, FenceNode, FenceSetArgs};
+pub use super::administration::introduction::ClusterSecret;
+pub use super::administration::leave::ClusterLeave;
+pub use super::administration::members::RaftAdd;
+pub use super::administration::node::{Leave, NodeArgs};
+pub use super::administration::raft::{Raft, StepDown};
+pub use super::administration::standalone::ForceStandalone;
 pub use super::confirm::Typed;
-pub use super::doctor::Doctor;
-pub use super::edit::Edit;
-pub use super::exec::Exec;
-pub use super::fence::{FenceActionArg, FenceArgs, FenceConfirm, FenceEnd, FenceNode, FenceSetArgs};
-pub use super::first_boot::FirstBoot;
-pub use super::init::{Delete, Init, InitOptions};
-pub use super::introduction::ClusterSecret;
-pub use super::leave::ClusterLeave;
-pub use super::logs::Logs;
-pub use super::manual::Completions;
-pub use super::members::RaftAdd;
-pub use super::node::{Leave, NodeArgs};
+pub use super::definitions::apply::Apply;
+pub use super::definitions::check::CheckArgs;
+pub use super::definitions::edit::Edit;
+pub use super::definitions::init::{Delete, Init, InitOptions};
+pub use super::definitions::show::{Show, ShowOptions};
+pub use super::everyday::exec::Exec;
+pub use super::everyday::logs::Logs;
+pub use super::everyday::reload::Reload;
+pub use super::everyday::rollout::Restart;
+pub use super::everyday::run::{Clear, RunArgs};
+pub use super::everyday::status::StatusArgs;
+pub use super::everyday::stop::{Halt, Stop};
+pub use super::everyday::switch::Move;
+pub use super::installation::agent::AgentArgs;
+pub use super::installation::first_boot::FirstBoot;
+pub use super::installation::manual::Completions;
+pub use super::installation::serve::{Like, Serve};
+pub use super::installation::setup::SetupArgs;
+pub use super::monitoring::doctor::Doctor;
 pub use super::profile::ProfileArg;
-pub use super::raft::{Raft, StepDown};
-pub use super::reload::Reload;
-pub use super::rollout::Restart;
-pub use super::run::{Clear, RunArgs};
-pub use super::serve::{Like, Serve};
-pub use super::setup::SetupArgs;
-pub use super::show::{Show, ShowOptions};
-pub use super::standalone::ForceStandalone;
-pub use super::status::StatusArgs;
-pub use super::stop::{Halt, Stop};
-pub use super::switch::Move;
 
 /// The help heading of the global options.
 const GLOBAL: &str = "Global options";
@@ -151,7 +156,7 @@ pub enum VerbArgs {
     Halt(Halt),
     /// Move a package to another node gracefully (switchover)
     #[command(name = "move")]
-    Switchover(super::switch::Switchover),
+    Switchover(super::everyday::switch::Switchover),
     /// `move` without `--force`, for callers of the library.
     #[command(skip)]
     Move(Move),
@@ -217,8 +222,8 @@ pub enum VerbArgs {
     #[command(subcommand)]
     Node(NodeArgs),
     /// Show, seed and rebuild the copies of replicated data
-    #[command(subcommand, after_help = super::replica::EXAMPLES)]
-    Replica(super::replica::ReplicaArgs),
+    #[command(subcommand, after_help = super::administration::replica::EXAMPLES)]
+    Replica(super::administration::replica::ReplicaArgs),
     /// Test a switchover and measure downtime (interrupts service)
     Drill(drill::DrillArgs),
     /// Measure stalls and I/O latency, and choose a safe lease duration
@@ -279,7 +284,7 @@ mod tests {
             EXAMPLES,
             fence::EXAMPLES,
             raft::EXAMPLES,
-            crate::cli::new::EXAMPLES,
+            crate::cli::definitions::new::EXAMPLES,
             leave::EXAMPLES,
             standalone::EXAMPLES,
             serve::EXAMPLES,
@@ -289,7 +294,7 @@ mod tests {
             maintenance::EXAMPLES,
             plan::EXAMPLES,
             witness::EXAMPLES,
-            crate::cli::replica::EXAMPLES,
+            crate::cli::administration::replica::EXAMPLES,
         ]
         .join("\n");
         for line in all.lines() {

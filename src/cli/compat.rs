@@ -6,22 +6,28 @@ pub(super) fn without_no_change_claim(message: &str) -> String {
     message.replace("; nothing was changed", "")
 }
 
+pub(super) mod in_cli {
+    pub use crate::cli::administration::{introduction, kv, replica};
+    pub use crate::cli::definitions::import;
+    pub use crate::cli::installation::{manual, witness};
+}
+
 pub(super) mod in_args {
+    #[doc(hidden)]
+    #[deprecated]
+    pub use crate::cli::administration::operators::{ClusterClient, ClusterRevoke};
     #[doc(hidden)]
     #[deprecated]
     pub use crate::cli::args::{
         AgentArgs as Agent, ClusterArgs as Cluster, FenceArgs as Fence, FenceSetArgs as FenceSet, NodeArgs as Node,
         RunArgs as Run, StatusArgs as Status, VerbArgs as Verb,
     };
-    #[doc(hidden)]
-    #[deprecated]
-    pub use crate::cli::operators::{ClusterClient, ClusterRevoke};
 }
 
 pub(super) mod in_kv_verbs {
     #[doc(hidden)]
     #[deprecated]
-    pub use crate::cli::kv::verbs::{
+    pub use crate::cli::administration::kv::verbs::{
         ConditionalChange as Act, ConsistencyArg as Level, OwnerArgs as Owner, WatchArgs as Watch,
     };
 }

@@ -51,7 +51,7 @@ pub(super) fn both(first: Result<(), Failed>, second: Result<(), Failed>) -> Res
 pub(super) fn restarted(view: &PackageView, since: LogIndex) -> GoalStatus {
     let headline = format!("package '{}' is {}", view.name, view.headline());
     match view.state {
-        StateWord::Running if is_owned_since(view, since) && view.unreached => super::run::running(view),
+        StateWord::Running if is_owned_since(view, since) && view.unreached => super::everyday::run::running(view),
         StateWord::Running if is_owned_since(view, since) => {
             GoalStatus::Reached(format!("package '{}' runs on {}", view.name, owner_name(view)))
         }

@@ -9,12 +9,13 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::args::{Args, CheckArgs, Init, InitOptions, VerbArgs};
+use super::definitions::import::{ImportArgs, import_with};
+use super::definitions::init::package_in;
+use super::definitions::new::{New, new};
+use super::definitions::offline;
 use super::exit::Failed;
-use super::import::{ImportArgs, import_with};
-use super::init::package_in;
-use super::new::{New, new};
 use super::print::Out;
-use super::{changed, offline, perform};
+use super::{changed, perform};
 use crate::package::{BadName, PackageName};
 
 /// The ID of the positional argument of `init` and `check`.

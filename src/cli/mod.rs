@@ -1,72 +1,34 @@
 //! The command-line client: parses arguments, calls an agent's API and prints the result.
 //!
 //! Each subcommand's module defines its arguments, and [`args`] lists the subcommands.
+//! The subcommands are in folders that match the groups of `pkgctl --help`; the files beside them are shared.
 //! Output is text by default and JSON with `--json`. Exit codes are in [`exit`].
 
 pub mod alias;
 pub mod args;
-mod compat;
 pub mod exit;
-pub mod introduction;
-pub mod kv;
-pub mod manual;
+pub mod print;
 pub mod reach;
 
-mod abandoned;
-mod agent;
-mod apply;
+pub(crate) mod administration;
+mod definitions;
+mod everyday;
+pub(crate) mod installation;
+mod monitoring;
+mod testing;
+
 mod changed;
-mod check;
 mod client;
-mod cluster;
+mod compat;
 mod confirm;
-mod doctor;
-mod drill;
-mod edit;
 mod effects;
-mod exec;
-mod fence;
 mod file_commands;
-mod first_boot;
 mod follow;
 mod forced;
 mod help;
-mod history;
-pub mod import;
-mod init;
-mod leave;
-mod logs;
-mod maintenance;
-mod members;
-mod new;
 mod new_file;
-mod node;
-mod notify;
-mod offline;
-mod operators;
-mod plan;
-pub mod print;
-mod prober;
 mod profile;
-mod raft;
-mod reload;
-pub mod replica;
-mod rollout;
-mod run;
-mod serve;
-mod setup;
-mod show;
-mod standalone;
-mod status;
-mod stop;
-mod switch;
-mod top;
-mod tune;
-pub(crate) mod two_node;
-mod ui;
-mod unit_jobs;
 mod virtual_machine;
-pub mod witness;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -75,10 +37,16 @@ use std::time::Duration;
 use clap::Parser;
 use tokio::time::sleep;
 
+use self::administration::{cluster, fence, node, raft};
 use self::args::{Args, NodeArgs, Raft, VerbArgs};
+pub use self::compat::in_cli::*;
+use self::definitions::{apply, check, edit, init, show};
+use self::everyday::{exec, logs, maintenance, reload, rollout, run, status, stop, switch};
 use self::exit::Failed;
 use self::file_commands::FileCommand;
+use self::monitoring::{doctor, history, plan, top, ui};
 use self::print::Out;
+use self::testing::{drill, notify, tune};
 use crate::api::types::Status;
 pub use crate::table::print_table;
 
@@ -310,9 +278,9 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
         VerbArgs::Logs(verb) => logs::logs(&client, out, verb).await,
         VerbArgs::Cluster(verb) => cluster::cluster(&client, out, verb).await,
         VerbArgs::Fence(verb) => fence::fence(&client, out, verb).await,
-        VerbArgs::Replica(verb) => replica::replica(&client, out, verb).await,
+        VerbArgs::Replica(verb) => administration::replica::replica(&client, out, verb).await,
         VerbArgs::Raft(verb) => raft::raft(&client, out, verb).await,
-        VerbArgs::Kv(verb) => kv::kv(&client, out, verb).await,
+        VerbArgs::Kv(verb) => administration::kv::kv(&client, out, verb).await,
         VerbArgs::Node(verb) => node::node(&client, out, verb).await,
         VerbArgs::Agent(_)
         | VerbArgs::Demo(_)

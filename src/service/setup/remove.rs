@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::start::systemctl;
 use super::{Done, PROGRAM, UNIT_FILES, UNITS, UNITS_OF_PACKAGES, needrestart, say, shared};

@@ -1,0 +1,369 @@
+//! `pkgctl node leave` moves all packages off this node before it goes down. `node drain`, `undrain` and `set` control
+//! which packages a node accepts.
+//!
+//! Nodes that shut down together wait for each other, because graceful stops need quorum.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+use serde::Deserialize;
+use tokio::time::{sleep, timeout};
+
+use super::two_node::give_up_vote;
+use super::unit_jobs::is_node_stopping;
+use crate::api::routes::{Leaving, TermRequest, WithEffects};
+use crate::api::types::{Changed, NodeStatus, Progress, Status};
+use crate::cli::client::Client;
+use crate::cli::effects;
+use crate::cli::exit::Failed;
+use crate::cli::follow::GoalStatus;
+use crate::cli::forced::ForcedStops;
+use crate::cli::print::Out;
+use crate::engine::view::{PackageView, StateWord};
+use crate::package::constraints::{CAPACITY_RULE, is_capacity};
+use crate::package::{Millis, NodeName};
+
+/// How long a node waits for others that are also shutting down, in addition to their packages' stop timeouts.
+const PEER_SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
+/// How often a waiting node repeats its leave request. Otherwise the request would expire, and the node would receive
+/// packages again.
+const RENEW_LEAVE_EVERY: Duration = Duration::from_secs(60);
+/// Polling interval for the cluster's status.
+const POLL_MS: u64 = 500;
+
+const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can move; those still running here will be \
+     stopped, or killed when this node's lease expires";
+
+/// `pkgctl node …`.
+#[derive(Debug, Subcommand)]
+pub enum NodeArgs {
+    /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
+    ///
+    /// Starts the systemd units. If they are not installed, starts the node in the current directory. With --root DIR,
+    /// always starts the node in DIR.
+    Start,
+    /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
+    Stop,
+    /// Prepare this node for a shutdown: move its packages away, and accept no packages for the next two minutes. The
+    /// node remains a cluster member
+    #[command(name = "leave")]
+    Evacuate(Evacuate),
+    /// `node leave` without `--force`, for callers of the library.
+    #[command(skip)]
+    Leave(Leave),
+    /// Move packages off a node and place no new ones on it
+    ///
+    /// Without --force, a package that no other node can take keeps running on the node, and the command exits with 1.
+    /// A package that fails to start on its target returns to the drained node.
+    Drain(Drain),
+    /// Allow a drained node to run packages again
+    Undrain {
+        /// The node
+        node: NodeName,
+    },
+    /// Set a node's capacities, which packages consume through `needs`: `pkgctl node set n1 memory=64`
+    Set {
+        /// The node
+        node: NodeName,
+        /// A capacity and its amount; `none` means unlimited
+        #[arg(required = true, value_name = "NAME=NUMBER", value_parser = capacity)]
+        capacities: Vec<(String, Option<u32>)>,
+    },
+}
+
+/// `pkgctl node drain`.
+#[derive(Debug, Parser)]
+pub struct Drain {
+    /// The node
+    pub node: NodeName,
+    /// Undrain the node automatically after this time [default: stay drained until `undrain`]
+    #[arg(long = "for", value_name = "TIME")]
+    pub time: Option<Millis>,
+    /// Do not wait for the packages to move
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Move a package even if the target node fails `pkgctl check`, and stop packages that cannot move. A stopped
+    /// package may then start elsewhere by displacing lower-priority packages
+    #[arg(long)]
+    pub force: bool,
+}
+
+fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
+    let bad = || format!("expected NAME=NUMBER or NAME=none, such as memory=64; {CAPACITY_RULE}");
+    let (name, count) = given.trim().split_once('=').ok_or_else(bad)?;
+    let name = name.trim().to_lowercase();
+    let count = count.trim();
+    let count = if count == "none" { None } else { Some(count.parse().map_err(|_| bad())?) };
+    if is_capacity(&name) { Ok((name, count)) } else { Err(bad()) }
+}
+
+/// `pkgctl node leave`.
+#[derive(Debug, Parser)]
+pub struct Leave {
+    /// Act only if the system is shutting down or the keeper is being stopped (used by pkgctl's systemd units)
+    #[arg(long)]
+    pub when_stopping: bool,
+    /// Whether its agent and keeper end right after it.
+    #[arg(skip)]
+    pub ends: bool,
+}
+
+/// The command line of `pkgctl node leave`.
+#[derive(Debug, Parser)]
+pub struct Evacuate {
+    #[command(flatten)]
+    leave: Leave,
+    /// Move a package even if the target node fails `pkgctl check`, and stop packages that cannot move. A stopped
+    /// package may then start elsewhere by displacing lower-priority packages
+    #[arg(long)]
+    force: bool,
+}
+
+/// Runs the `node` subcommands that call an agent.
+pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Failed> {
+    let (leave, force) = match verb {
+        NodeArgs::Evacuate(Evacuate { leave, force }) => (leave, *force),
+        NodeArgs::Leave(leave) => (leave, false),
+        NodeArgs::Drain(verb) => return drain(client, out, verb).await,
+        NodeArgs::Undrain { node } => {
+            let changed: Changed =
+                client.call("POST", &format!("/v1/nodes/{node}/undrain"), &serde_json::json!({})).await?;
+            let status: Status = client.get("/v1/status").await?;
+            let ends = |member: &NodeStatus| member.name == *node && member.ending;
+            if status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends)) {
+                let text = format!("{node} is shutting down and accepts no packages until it has restarted");
+                return Err(Failed::outcome(text).with_found(&changed));
+            }
+            out.say(&format!("{node} accepts packages again; only packages with `failback` move back"));
+            out.value(&changed);
+            return Ok(());
+        }
+        NodeArgs::Set { node, capacities } => {
+            let request: BTreeMap<&String, Option<u32>> =
+                capacities.iter().map(|(name, count)| (name, *count)).collect();
+            let changed: Changed = client.call("PUT", &format!("/v1/nodes/{node}/capacities"), &request).await?;
+            let each: Vec<String> = capacities
+                .iter()
+                .map(|(name, count)| {
+                    count.map_or_else(|| format!("{name} without a limit"), |count| format!("{name} = {count}"))
+                })
+                .collect();
+            out.say(&format!("{node} has {}", each.join(", ")));
+            out.value(&changed);
+            return Ok(());
+        }
+        NodeArgs::Start | NodeArgs::Stop => {
+            return Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned()));
+        }
+    };
+    if leave.when_stopping {
+        client.on_this_node("node leave --when-stopping")?;
+    }
+    if leave.when_stopping && !is_node_stopping().await {
+        out.say("the system is not shutting down, and the keeper keeps running; no packages were moved");
+        return Ok(());
+    }
+    client.named_one("node leave")?;
+    if leave.ends || leave.when_stopping { shut_down(client, out).await } else { evacuate(client, out, force).await }
+}
+
+/// Moves what can be moved before a shutdown. The remaining packages stop gracefully, which is no failure.
+async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
+    let path = "/v1/node/leave?ends=true";
+    let leave = async || client.call::<_, Leaving>("POST", path, &serde_json::json!({})).await;
+    let leaving = match leave().await {
+        // A keeper that is already stopping makes this node hand over the leadership, which interrupts the request.
+        Err(failed) if failed.is_unknown() => leave().await?,
+        outcome => outcome?,
+    };
+    for (package, why) in &leaving.staying {
+        out.warn(&format!("{package} will stop with this node: {why}"));
+    }
+    let mut forced = ForcedStops::default();
+    let away = async {
+        for moving in &leaving.moving {
+            forced.follow(client, out, &moving.package, moving.index, |view| moved_away(view, &moving.from)).await?;
+        }
+        tokio::select! {
+            () = wait_for_peer_shutdown(client) => {}
+            () = renew_leave(client, path) => {}
+        }
+        Ok::<(), Failed>(())
+    };
+    let demoted = async {
+        let result = away.await;
+        give_up_vote(client, out).await;
+        result
+    };
+    tokio::select! {
+        done = demoted => done?,
+        () = until_quorum_lost(client) => out.warn(QUORUM_LOST),
+    }
+    out.value(&forced.added_to(leaving));
+    Ok(())
+}
+
+/// `node leave` on a node that keeps running.
+async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed> {
+    let before: Status = client.get("/v1/status").await?;
+    let path = if force { "/v1/node/leave?force=true" } else { "/v1/node/leave" };
+    let mut started: WithEffects<Leaving> = client.call("POST", path, &serde_json::json!({})).await?;
+    // An agent of an earlier release lists only the moves.
+    if started.restarting.is_empty() && started.stopping.is_empty() {
+        started.restarting = started.answer.moving.iter().map(|moving| moving.package.clone()).collect();
+    }
+    let mut forced = ForcedStops::default();
+    let since = before.applied;
+    let away = async {
+        let waited = effects::wait(client, out, &mut forced, &started, since).await;
+        effects::both(waited, effects::verify_empty(client, &before.node, &[], since).await)
+    };
+    let result = tokio::select! {
+        result = away => result,
+        () = until_quorum_lost(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
+    };
+    if result.is_ok() {
+        give_up_vote(client, out).await;
+        out.say(
+            "no packages remain on this node. It accepts no packages for two minutes, and then returns to service \
+             automatically, or earlier with `pkgctl node undrain NODE`",
+        );
+        started.warnings.extend(advise_on_shutdown(client, out, &before.node).await);
+    }
+    effects::conclude(out, result, &forced.added_to(started))
+}
+
+/// Drains a node, and waits for the packages that can move.
+async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
+    let node = &verb.node;
+    let query = if verb.force { "?force=true" } else { "" };
+    let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
+    // On a node that is already drained, a move can begin before the request is recorded.
+    let since = client.get::<Status>("/v1/status").await?.applied;
+    let mut started: WithEffects<Changed> =
+        client.call("POST", &format!("/v1/nodes/{node}/drain{query}"), &request).await?;
+    let mut forced = ForcedStops::default();
+    let (waited, leaving) = if verb.no_wait {
+        (Ok(()), started.restarting.iter().chain(&started.stopping).collect())
+    } else {
+        (effects::wait(client, out, &mut forced, &started, since).await, Vec::new())
+    };
+    let result = effects::both(waited, effects::verify_empty(client, node, &leaving, since).await);
+    let until = match verb.time {
+        Some(time) => format!("for {}", humantime::format_duration(time.duration())),
+        None => format!("until `pkgctl node undrain {node}`"),
+    };
+    let state = match (&result, leaving.is_empty()) {
+        (Err(_), _) => "is not empty",
+        (Ok(()), false) => "is being drained",
+        (Ok(()), true) => "is drained",
+    };
+    out.say(&format!("{node} {state}: it accepts no packages {until}"));
+    if result.is_ok() && leaving.is_empty() {
+        started.warnings.extend(advise_on_shutdown(client, out, node).await);
+    }
+    effects::conclude(out, result, &forced.added_to(&started))
+}
+
+/// The part of `GET /v1/status` that decides whether a node may be shut down.
+#[derive(Deserialize)]
+struct Votes {
+    /// Absent without a leader, and from agents up to 0.3.0.
+    needed_voters: Option<Vec<NodeName>>,
+}
+
+/// Prints whether the cluster can spare an empty node. Returns the warning, if there is one, for the JSON result.
+async fn advise_on_shutdown(client: &Client, out: &Out, node: &NodeName) -> Option<String> {
+    let votes = client.get::<Votes>("/v1/status").await.ok();
+    let warning = match votes.and_then(|votes| votes.needed_voters) {
+        Some(needed) if needed.contains(node) => format!(
+            "do not shut down {node} or restart its keeper while other nodes run packages: the cluster needs its vote \
+             for quorum. Too few other voters are up and not about to shut down; see `pkgctl cluster status`"
+        ),
+        Some(_) => {
+            out.say(&format!("you can shut down {node} or restart its keeper"));
+            return None;
+        }
+        None => format!("cannot tell whether quorum depends on {node}; check `pkgctl status` before shutting it down"),
+    };
+    out.warn(&warning);
+    Some(warning)
+}
+
+/// Waits until no node that is shutting down still runs a package. Exiting earlier would remove a vote that the others
+/// need to stop gracefully.
+async fn wait_for_peer_shutdown(client: &Client) {
+    let runs = |node: &NodeStatus| node.ending && !node.silent && !node.owns.is_empty();
+    let longest = match client.get::<Status>("/v1/status").await {
+        Ok(status) => longest_stop(&status, runs),
+        Err(_) => Duration::ZERO,
+    };
+    let ended = async {
+        while let Ok(status) = client.get::<Status>("/v1/status").await {
+            if status.stale || !status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(runs)) {
+                return;
+            }
+            let next = format!("/v1/changes?after={}&within_ms={POLL_MS}", status.applied);
+            if client.get::<Progress>(&next).await.is_err() {
+                return;
+            }
+        }
+    };
+    // After the timeout, any remaining packages are stopped by their own keepers.
+    let _ = timeout(PEER_SHUTDOWN_MARGIN + longest, ended).await;
+}
+
+/// The longest total stop timeout of any package on the nodes that match `runs`.
+fn longest_stop(status: &Status, runs: impl Fn(&NodeStatus) -> bool) -> Duration {
+    let owners: Vec<&NodeName> = status
+        .cluster
+        .iter()
+        .flat_map(|cluster| &cluster.nodes)
+        .filter(|node| runs(node))
+        .map(|node| &node.name)
+        .collect();
+    let owned =
+        status.packages.iter().filter(|package| package.owner.as_ref().is_some_and(|owner| owners.contains(&owner)));
+    let times = owned.map(|package| package.resources.iter().map(|held| held.resource.stop_timeout.duration()).sum());
+    times.max().unwrap_or_default()
+}
+
+async fn renew_leave(client: &Client, path: &str) {
+    loop {
+        sleep(RENEW_LEAVE_EVERY).await;
+        // A failed request is retried in the next round.
+        let _ = client.call::<_, Leaving>("POST", path, &serde_json::json!({})).await;
+    }
+}
+
+/// Returns once no leader has been reachable for longer than an election takes.
+async fn until_quorum_lost(client: &Client) {
+    loop {
+        // The agent waits several seconds for a leader before it reports a stale status.
+        match client.get::<Status>("/v1/status").await {
+            Ok(status) if !status.stale => sleep(Duration::from_millis(POLL_MS)).await,
+            Ok(_) | Err(_) => return,
+        }
+    }
+}
+
+fn moved_away(view: &PackageView, from: &NodeName) -> GoalStatus {
+    match view.state {
+        StateWord::Halted => GoalStatus::Reached(format!("package '{}' is {}", view.name, view.headline())),
+        StateWord::Held | StateWord::Awaiting => {
+            GoalStatus::Missed(format!("package '{}' is {}", view.name, view.headline()))
+        }
+        StateWord::Running if view.owner.as_ref() != Some(from) => {
+            let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
+            GoalStatus::Reached(format!("package '{}' runs on {owner}", view.name))
+        }
+        // No other node can take the package: they are shutting down too, or it has failed there.
+        StateWord::FailingOver if view.nodes.iter().all(|node| !node.eligible) => {
+            GoalStatus::Reached(format!("package '{}' is not running on any node: {}", view.name, view.headline()))
+        }
+        StateWord::Running | StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => {
+            GoalStatus::Wait
+        }
+    }
+}

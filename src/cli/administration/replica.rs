@@ -1,0 +1,228 @@
+//! `pkgctl replica`: shows, seeds and rebuilds the copies of replicated resources.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use futures::FutureExt;
+use serde_json::json;
+
+use crate::api::types::operations::{RebuildRequest, SeedRequest};
+use crate::api::types::{Changed, NodeRequest, Progress};
+use crate::cli::client::Client;
+use crate::cli::everyday::run::started;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::print::Out;
+use crate::engine::LogIndex;
+use crate::engine::replication::ReplicaView;
+use crate::engine::state::ResourceState;
+use crate::engine::view::{NodeView, PackageView};
+use crate::package::kind::Replicated;
+use crate::package::{NodeName, Package, PackageName};
+
+/// A rebuild has failed if its problem lasts this long. Stopping the distribution's server takes a moment, for example.
+const PROBLEM_GRACE: Duration = Duration::from_secs(30);
+const RELOAD_WITHIN: Duration = Duration::from_secs(20);
+
+pub(in crate::cli) const EXAMPLES: &str = "\
+Examples:
+  pkgctl replica status db
+  pkgctl replica seed db --from n1       keep the data on n1, and start db
+  pkgctl replica rebuild db --node n2    set n2's data aside, clone the primary";
+
+/// `pkgctl replica`.
+#[derive(Debug, Subcommand)]
+pub enum ReplicaArgs {
+    /// Show the role, sync state and lag of each copy
+    Status {
+        /// The package [default: all]
+        package: Option<PackageName>,
+    },
+    /// Choose the node whose data is authoritative, and start the package as `pkgctl run` does
+    ///
+    /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
+    /// the choice, halt the package and add --accept-loss.
+    ///
+    /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the distribution's PostgreSQL
+    /// service on that node, so the database restarts once. Otherwise, stop and disable that service yourself first.
+    Seed {
+        /// The package
+        package: PackageName,
+        /// The node whose data to keep
+        #[arg(long, value_name = "NODE")]
+        from: NodeName,
+        /// Use the node's copy even if it is not in sync; halt a running package first. The writes that the copy lacks
+        /// are lost, and other PostgreSQL or DRBD copies are replaced
+        #[arg(long)]
+        accept_loss: bool,
+        /// Do not wait for the package to start
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
+    ///
+    /// For PostgreSQL, the old directory is kept beside the new one. If the resource
+    /// sets `cluster` (Debian, Ubuntu), pkgctl stops and disables the distribution's PostgreSQL service on that node;
+    /// otherwise, do that first. A DRBD device is overwritten.
+    Rebuild {
+        /// The package
+        package: PackageName,
+        /// The node whose data to replace
+        #[arg(long)]
+        node: NodeName,
+        /// Do not wait until the copy is in sync
+        #[arg(long)]
+        no_wait: bool,
+    },
+}
+
+pub(in crate::cli) async fn replica(client: &Client, out: &Out, verb: &ReplicaArgs) -> Result<(), Failed> {
+    match verb {
+        ReplicaArgs::Status { package } => {
+            let copies = copies(client, package.as_ref()).await?;
+            out.value(&json!({"replicas": copies}));
+            table(out, &copies);
+            Ok(())
+        }
+        ReplicaArgs::Seed { package, from, accept_loss, no_wait } => {
+            let request = SeedRequest { node: from.clone(), accept_loss: *accept_loss };
+            let _: Changed = client.call("POST", &format!("/v1/packages/{package}/seed"), &request).await?;
+            let run = client.call("POST", &format!("/v1/packages/{package}/run"), &NodeRequest { node: None }).await;
+            let _: Changed =
+                run.map_err(|failed| failed.after("the copy was chosen, but the package was not started"))?;
+            if !no_wait {
+                follow(client, out, package, started).await?;
+            }
+            let copies = copies(client, Some(package)).await?;
+            for warning in copies.iter().filter(|copy| copy.node == *from).flat_map(|copy| &copy.warnings) {
+                out.warn(&format!("{from}: {}; {}", warning.what, warning.remedy));
+            }
+            out.value(&json!({"replicas": copies}));
+            table(out, &copies);
+            Ok(())
+        }
+        ReplicaArgs::Rebuild { package, node, no_wait } => {
+            let request = RebuildRequest { node: node.clone() };
+            let _: Changed = client.call("POST", &format!("/v1/packages/{package}/rebuild"), &request).await?;
+            if *no_wait {
+                out.say(&format!("the rebuild was requested; `pkgctl replica status {package}` shows the progress"));
+            } else {
+                until_in_sync(&client.after_change(), out, package, node).await?;
+            }
+            out.value(&json!({"replicas": copies(client, Some(package)).await?}));
+            Ok(())
+        }
+    }
+}
+
+async fn copies(client: &Client, package: Option<&PackageName>) -> Result<Vec<ReplicaView>, Failed> {
+    let mut copies: Vec<ReplicaView> = client.get("/v1/replicas").await?;
+    copies.retain(|copy| package.is_none_or(|package| copy.package == *package));
+    if let Some(package) = package.filter(|_| copies.is_empty()) {
+        let _: PackageView = client.get(&format!("/v1/packages/{package}/view")).await?;
+        return Err(Failed::rejected(format!("package '{package}' has no replicated resource")));
+    }
+    Ok(copies)
+}
+
+fn table(out: &Out, copies: &[ReplicaView]) {
+    let row = |copy: &ReplicaView| {
+        let lag = copy.lag().unwrap_or_else(|| "-".to_owned());
+        let cells = [copy.package.as_str(), copy.node.as_str(), copy.role.word(), copy.status_word(), &lag];
+        cells.into_iter().map(str::to_owned).chain([copy.detail().unwrap_or_default()]).collect()
+    };
+    match copies {
+        [] => out.say("no package has a replicated resource"),
+        _ => out
+            .table(&["PACKAGE", "NODE", "ROLE", "DATA", "LAG", "DETAIL"], &copies.iter().map(row).collect::<Vec<_>>()),
+    }
+}
+
+/// Waits without a timeout, because a clone's duration depends on the size of the data.
+async fn until_in_sync(client: &Client, out: &Out, package: &PackageName, node: &NodeName) -> Result<(), Failed> {
+    let mut shown = String::new();
+    let mut seen = LogIndex(0);
+    let mut grace = None;
+    loop {
+        let copy = copies(client, Some(package)).await?.into_iter().find(|copy| copy.node == *node);
+        let copy = copy.ok_or_else(|| Failed::outcome(format!("package '{package}' no longer lists {node}")))?;
+        let status = judge(&copy, &client.get(&format!("/v1/packages/{package}/view")).await?);
+        if copy.summary() != shown {
+            shown = copy.summary();
+            out.progress(&format!("  {node}: {shown}"));
+        }
+        match status {
+            GoalStatus::Wait => grace = None,
+            GoalStatus::Reached(text) => {
+                out.say(&text);
+                return Ok(());
+            }
+            GoalStatus::Missed(text) => return Err(Failed::outcome(text)),
+            GoalStatus::Unavailable(text) => {
+                if grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(PROBLEM_GRACE))).now_or_never().is_some() {
+                    return Err(Failed::outcome(text));
+                }
+            }
+        }
+        seen = client.get::<Progress>(&format!("/v1/changes?after={seen}&within_ms=1000")).await?.applied;
+    }
+}
+
+/// After an update of `settings` or `hba`, waits until every running server has loaded them.
+pub(in crate::cli) async fn until_reloaded(
+    client: &Client,
+    out: &Out,
+    old: &Package,
+    new: &Package,
+) -> Result<(), Failed> {
+    let configuration = |package: &Package| match package.replicated() {
+        Some((_, Replicated::Postgresql(database))) => Some(database.configuration.checksum()),
+        _ => None,
+    };
+    if configuration(new).is_none() || configuration(old) == configuration(new) {
+        return Ok(());
+    }
+    let package = &new.name;
+    let mut limit = Box::pin(tokio::time::sleep(RELOAD_WITHIN));
+    let mut seen = LogIndex(0);
+    loop {
+        let copies = copies(client, Some(package)).await?;
+        let Some(late) = copies.iter().find(|copy| copy.pending_reload) else {
+            for copy in copies.iter().filter(|copy| !copy.pending_restart.is_empty()) {
+                let names = copy.pending_restart.join(", ");
+                out.say(&format!("{}: restart pending for {names}; run `pkgctl restart {package}`", copy.node));
+            }
+            return Ok(());
+        };
+        if limit.as_mut().now_or_never().is_some() {
+            let node = &late.node;
+            return Err(Failed::outcome(format!(
+                "the definition is stored, but {node} has not loaded its settings; see `pkgctl doctor`"
+            )));
+        }
+        seen = client.get::<Progress>(&format!("/v1/changes?after={seen}&within_ms=1000")).await?.applied;
+    }
+}
+
+fn judge(copy: &ReplicaView, view: &PackageView) -> GoalStatus {
+    let package = &copy.package;
+    let node = &copy.node;
+    let is_running = |it: &&NodeView| it.resources.iter().any(|it| it.state == ResourceState::Up);
+    let problem = if view.owner.is_none() {
+        Some(format!("the package is {}", view.headline()))
+    } else if view.nodes.iter().filter(is_running).any(|it| it.name == *node) {
+        copy.problem.clone()
+    } else {
+        copy.problem.clone().or(Some("the copy is not running".to_owned()))
+    };
+    match problem {
+        _ if copy.is_ready() => {
+            GoalStatus::Reached(format!("the copy of '{package}' on {node} is {}", copy.status.word()))
+        }
+        None => GoalStatus::Wait,
+        Some(why) => GoalStatus::Unavailable(format!(
+            "cannot rebuild the copy on {node}: {why}. The rebuild is retried automatically; see `pkgctl logs \
+             {package} --node {node}`"
+        )),
+    }
+}

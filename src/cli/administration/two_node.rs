@@ -1,0 +1,189 @@
+//! `pkgctl cluster two-node`, and the waits that the mode adds to `fence` and `node leave`.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use tokio::time::{sleep, timeout};
+
+use crate::api::types::two_node::{PeerStatus, TwoNodeRequest, TwoNodeStatus};
+use crate::api::types::{Changed, Status, WorkedOn};
+use crate::cli::args::Args;
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::print::Out;
+use crate::cli::{changed, effects};
+use crate::engine::maintenance::Scope;
+use crate::engine::view::{PackageView, StateWord};
+use crate::engine::{LogIndex, Reply};
+use crate::package::{Millis, NodeName};
+
+const PATH: &str = "/v1/cluster/two-node";
+/// Covers a promotion of the peer and this node's demotion, with the longest lease.
+const DEMOTION_WITHIN: Duration = Duration::from_secs(60);
+/// Covers the expiry of the peer's session, with the longest lease.
+const EXPIRY_WITHIN: Duration = Duration::from_secs(30);
+/// Longer than any fence attempt, whose devices have their own timeouts.
+const TAKEOVER_WITHIN: Duration = Duration::from_secs(6 * 3600);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const RISKS: &str = "\
+risks of this mode, which a witness avoids (docs/guides/two-nodes.md):
+  - An isolated node keeps running its packages. A false `pkgctl fence confirm`, or a fence device that controls the
+    wrong machine, causes split-brain.
+  - So does booting a disk snapshot that was taken while the node ran alone.
+  - Changes that a node accepts while it runs alone exist on one disk only.
+  - After a crash, synchronously replicated writes wait until the node is fenced or confirmed off.
+  - A fence device that loses power with its node cannot confirm that the node is off.
+  - If both nodes lose power, both must return.";
+
+/// `pkgctl cluster two-node …`.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum TwoNodeArgs {
+    /// Turn the mode on, or replace its settings
+    #[non_exhaustive]
+    On {
+        /// Power off an unresponsive peer and take over automatically; both nodes need a working fence device
+        #[arg(long)]
+        auto_fence: bool,
+        /// How long the node with fewer packages waits before it fences, so that a partition does not power off both
+        /// nodes; must exceed the time that fencing takes [default: 10s]
+        #[arg(long, value_name = "TIME", requires = "auto_fence")]
+        fence_delay: Option<Millis>,
+    },
+    /// Turn the mode off; the loss of either node then stops all packages
+    Off,
+    /// Show the settings
+    Status,
+}
+
+pub(in crate::cli) async fn two_node(client: &Client, out: &Out, verb: &TwoNodeArgs) -> Result<(), Failed> {
+    let request = match *verb {
+        TwoNodeArgs::On { auto_fence, fence_delay } => {
+            TwoNodeRequest { on: true, auto_fence, fence_delay_ms: fence_delay.map(|delay| delay.0) }
+        }
+        TwoNodeArgs::Off => TwoNodeRequest { on: false, auto_fence: false, fence_delay_ms: None },
+        TwoNodeArgs::Status => return show(client, out).await,
+    };
+    if request.auto_fence {
+        out.progress("testing the fence devices");
+    }
+    client.call::<_, Changed>("PUT", PATH, &request).await?;
+    show(&client.after_change(), out).await?;
+    if request.on {
+        out.warn(RISKS);
+    }
+    Ok(())
+}
+
+async fn show(client: &Client, out: &Out) -> Result<(), Failed> {
+    let mode: TwoNodeStatus = client.get(PATH).await?;
+    out.say(&match (mode.on, mode.fence_delay_ms.map(Millis)) {
+        (false, _) => "two-node mode is off".to_owned(),
+        (true, None) => "two-node mode is on; after a crash, take over with `pkgctl fence confirm NODE`".to_owned(),
+        (true, Some(delay)) => format!("two-node mode is on, with automatic fencing and a fence delay of {delay}"),
+    });
+    out.value(&mode);
+    Ok(())
+}
+
+/// The mode as the agent sees it. It counts as off if the agent is older or does not respond.
+pub(in crate::cli) async fn mode(client: &Client) -> TwoNodeStatus {
+    client.get(PATH).await.unwrap_or_default()
+}
+
+/// The agent's peer, if that is `node` and fencing it is a takeover.
+pub(super) async fn voting_peer(client: &Client, node: &NodeName) -> Option<PeerStatus> {
+    mode(client).await.peer.filter(|peer| peer.votes && peer.name == *node)
+}
+
+/// Waits until this node, which has announced a shutdown, has given up its vote or no longer can.
+pub(super) async fn give_up_vote(client: &Client, out: &Out) {
+    if !mode(client).await.can_give_up_vote {
+        return;
+    }
+    out.progress("giving up this node's vote, so that the other node can continue alone");
+    let demoted = async {
+        while mode(client).await.can_give_up_vote {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(DEMOTION_WITHIN, demoted).await.is_err() {
+        out.warn("this node could not give up its vote, so the other node will treat a shutdown as a crash");
+    }
+}
+
+/// Warns that a node which is about to stop cannot hand over, because it is not in contact with its peer.
+pub(crate) async fn warn_if_alone(args: &Args) {
+    let Ok(client) = args.api_client() else { return };
+    let Some(peer) = mode(&client).await.peer.filter(|peer| peer.votes) else { return };
+    if client.get::<Status>("/v1/status").await.is_ok_and(|status| status.stale) {
+        let name = peer.name;
+        Out::new(args.json).warn(&format!(
+            "{name} is unreachable, so this node's packages stop. They start again when {name} returns, or after `pkgctl node \
+             start` and `pkgctl fence confirm {name}`. Do not reboot before that: a rebooted node cannot take over"
+        ));
+    }
+}
+
+/// Sends the request that takes over from `peer`, and waits until the restarted agent is the only voter.
+pub(super) async fn take_over(
+    client: &Client,
+    out: &Out,
+    peer: &PeerStatus,
+    path: &str,
+    body: &impl serde::Serialize,
+) -> Result<Changed, Failed> {
+    let name = &peer.name;
+    out.progress(&format!("taking over from {name}"));
+    let result = client.call_within::<_, Changed>(TAKEOVER_WITHIN, "POST", path, body).await;
+    let client = client.after_change();
+    let outcome = async || {
+        let now = client.get::<TwoNodeStatus>(PATH).await?.peer;
+        Ok::<_, Failed>(now.filter(|now| now.fenced != peer.fenced))
+    };
+    let index = match result {
+        Ok(changed) => changed.index,
+        // The agent's restart can cut off the response, and an automatic takeover can finish first.
+        Err(failed) => outcome().await?.and_then(|now| now.fenced).ok_or(failed)?,
+    };
+    changed::set(true);
+    let released = async {
+        while !outcome().await?.is_some_and(|now| now.owns.is_empty()) {
+            sleep(POLL_INTERVAL).await;
+        }
+        // This request needs a leader.
+        client.get::<Vec<WorkedOn>>("/v1/maintenance").await
+    };
+    let late = || format!("{name} is off, but the takeover has not finished yet; see `pkgctl status`");
+    timeout(EXPIRY_WITHIN, released).await.map_err(|_| Failed::waiting(late()))??;
+    out.say(&format!("{name} is off, and this node continues alone; {name} rejoins automatically when it starts"));
+    Ok(Changed { index, reply: Reply::Done })
+}
+
+/// Waits until the packages that `peer` owned before the takeover at `index` run here.
+pub(super) async fn follow_packages(
+    client: &Client,
+    out: &Out,
+    peer: &PeerStatus,
+    index: LogIndex,
+) -> Result<(), Failed> {
+    let maintenance: Vec<WorkedOn> = client.after_change().get("/v1/maintenance").await?;
+    let judge = |view: &PackageView| {
+        let scopes = [Scope::Everything, Scope::Package(view.name.clone())];
+        let is_blocked =
+            maintenance.iter().any(|one| scopes.contains(&one.scope)) || view.nodes.iter().all(|node| !node.eligible);
+        match view.state {
+            StateWord::FailingOver if is_blocked => {
+                GoalStatus::Unavailable(format!("package '{}' is {}", view.name, view.headline()))
+            }
+            _ => effects::restarted(view, index),
+        }
+    };
+    let mut result = Ok(());
+    for package in &peer.owns {
+        result = effects::both(result, follow(client, out, package, judge).await.map(drop));
+    }
+    result
+}

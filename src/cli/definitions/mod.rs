@@ -1,0 +1,10 @@
+//! Package definitions: the subcommands that write, check, store and delete them.
+
+pub(super) mod apply;
+pub(super) mod check;
+pub(super) mod edit;
+pub mod import;
+pub(super) mod init;
+pub(super) mod new;
+pub(super) mod offline;
+pub(super) mod show;

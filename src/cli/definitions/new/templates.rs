@@ -1,0 +1,72 @@
+//! The files of pkg-templates/, embedded for `pkgctl new --template`.
+
+use regex_lite::{NoExpand, Regex};
+use toml::Value;
+
+use super::New;
+use crate::cli::exit::Failed;
+use crate::package::{PackageName, parse};
+
+macro_rules! templates {
+    ($($name:literal),+ $(,)?) => {
+        &[$(($name, include_str!(concat!("../../../../pkg-templates/", $name, ".toml")))),+]
+    };
+}
+
+/// Names and texts.
+pub(super) const TEMPLATES: &[(&str, &str)] = templates![
+    "aws",
+    "bgp",
+    "container",
+    "drbd",
+    "gateway",
+    "haproxy",
+    "health-port",
+    "hetzner",
+    "nfs-client",
+    "nfs-server",
+    "nginx",
+    "nginx-ocf",
+    "postgresql",
+    "postgresql-lvm",
+    "postgresql-replicated",
+    "script",
+    "storage",
+    "template",
+];
+
+/// A template with the given name, nodes, addresses and interface. It is edited as text to keep its comments.
+pub(super) fn fill(template: &str, name: &PackageName, nodes: &[String], verb: &New) -> Result<String, Failed> {
+    let (_, original) = TEMPLATES.iter().find(|(known, _)| *known == template).expect("clap checks the name");
+    let package = parse(template, original).map_err(|problems| Failed::outcome(problems.to_string()))?;
+    let mut examples: Vec<_> = package.resources.iter().filter_map(|resource| resource.kind.hold().address()).collect();
+    let mut text = (*original).to_owned();
+    for address in &verb.ip {
+        let Some(at) = examples.iter().position(|example| example.address.is_ipv4() == address.addr().is_ipv4()) else {
+            return Err(Failed::usage(format!(
+                "template '{template}' has no address that {address} could replace; omit that --ip and add the address \
+                 to the file; nothing was written"
+            )));
+        };
+        let example = examples.remove(at);
+        text = text.replace(&format!("{}/{}", example.address, example.prefix), &address.to_string());
+        // Health checks and commands repeat the address.
+        let bare = regex(&format!(r"\b{}\b", regex_lite::escape(&example.address.to_string())));
+        text = bare.replace_all(&text, NoExpand(&address.addr().to_string())).into_owned();
+    }
+    if let Some(device) = &verb.device {
+        let line = format!("device = {}", Value::from(device.as_str()));
+        text = regex(r#"(?m)^device = "eth0".*\n"#).replace_all(&text, "").into_owned();
+        let addresses = regex(r"(?m)^address = .*\n");
+        text = addresses.replace_all(&text, |found: &regex_lite::Captures<'_>| format!("{}{line}\n", &found[0])).into();
+    }
+    let text = regex(r#"(?m)^name = "[^"]*""#).replace(&text, format!("name = \"{name}\""));
+    let nodes = format!("nodes = {}", Value::from(nodes.to_vec()));
+    let text = regex(r"(?m)^nodes = \[[^\]]*\]").replace(&text, NoExpand(&nodes));
+    let commands = regex(&format!(r"(pkgctl (?:replica )?[a-z]+ )(?:{template}|NAME)\b"));
+    Ok(commands.replace_all(&text, format!("${{1}}{name}")).into_owned())
+}
+
+fn regex(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the patterns are constant or escaped")
+}

@@ -1,0 +1,148 @@
+//! `pkgctl show` and `pkgctl list`: the stored package definitions.
+
+use clap::Parser;
+use serde_json::json;
+use toml::{Table, Value};
+
+use crate::api::types::{Asker, PackageDetail, Status};
+use crate::cli::args::VerbArgs;
+use crate::cli::client::Client;
+use crate::cli::everyday::status::outside;
+use crate::cli::exit::Failed;
+use crate::cli::print::{Out, word};
+use crate::engine::operator::Role;
+use crate::engine::output::is_display_control;
+use crate::engine::view::PackageView;
+use crate::package::{PackageName, to_toml};
+
+/// `pkgctl show`.
+#[derive(Debug, Parser)]
+pub struct Show {
+    /// The package
+    pub package: PackageName,
+}
+
+/// The command line of `pkgctl show`.
+#[derive(Debug, Parser)]
+pub struct ShowOptions {
+    #[command(flatten)]
+    pub(in crate::cli) show: Show,
+    #[command(flatten)]
+    pub(in crate::cli) freshness: Freshness,
+}
+
+/// A command line without `--stale` parses to the variant of earlier releases.
+pub(in crate::cli) fn released(verb: VerbArgs) -> VerbArgs {
+    match verb {
+        VerbArgs::ShowWithOptions(options) if !options.freshness.stale => VerbArgs::Show(options.show),
+        other => other,
+    }
+}
+
+/// The option of reads that otherwise need quorum.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(in crate::cli) struct Freshness {
+    /// Read this node's copy, which needs no quorum but may lack the latest changes
+    #[arg(long)]
+    stale: bool,
+}
+
+impl Freshness {
+    /// Runs a request with the matching query string.
+    pub(in crate::cli) async fn read<T>(
+        self,
+        out: &Out,
+        request: impl AsyncFnOnce(&str) -> Result<T, Failed>,
+    ) -> Result<T, Failed> {
+        if self.stale {
+            let value = request("?stale=true").await?;
+            out.progress("this is the node's own copy, which may lack the latest changes");
+            return Ok(value);
+        }
+        let advice = "If the agent runs but has no quorum, add --stale to read its own copy";
+        request("").await.map_err(|failed| if failed.is_unreachable() { failed.and(advice) } else { failed })
+    }
+}
+
+/// Prints a definition as a package file.
+pub(in crate::cli) async fn show(client: &Client, out: &Out, verb: &Show, freshness: Freshness) -> Result<(), Failed> {
+    let request = async |query: &str| client.get(&format!("/v1/packages/{}{query}", verb.package)).await;
+    let stored: PackageDetail = freshness.read(out, request).await?;
+    let toml = to_toml(&stored.definition);
+    let masked = !is_admin(client).await?;
+    if out.is_json() {
+        let revision = stored.view.revision;
+        out.value(&json!({"revision": revision, "definition": stored.definition, "toml": toml, "masked": masked}));
+        return Ok(());
+    }
+    if masked {
+        out.progress("values that may be secret are masked, because you are not an admin; do not store this output");
+    }
+    out.line(escape_controls(&toml).unwrap_or(toml).trim_end())
+}
+
+/// An equivalent package file without display controls; none if it has none. The TOML writer escapes only ASCII controls, and
+/// may choose literal strings, which cannot contain escapes.
+fn escape_controls(toml: &str) -> Option<String> {
+    let mut package: Table = Some(toml).filter(|toml| toml.contains(is_display_control))?.parse().ok()?;
+    let resources = package.remove("resource")?;
+    let tables = std::iter::once(&package).chain(resources.as_array()?.iter().filter_map(Value::as_table));
+    Some(tables.map(|table| assignments(table).join("\n")).collect::<Vec<_>>().join("\n\n[[resource]]\n"))
+}
+
+fn assignments(table: &Table) -> Vec<String> {
+    let assignment = |(key, value): (&String, &Value)| {
+        let is_bare = key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        format!("{} = {}", if is_bare { key.clone() } else { basic_string(key) }, escaped(value))
+    };
+    table.iter().map(assignment).collect()
+}
+
+fn escaped(value: &Value) -> String {
+    match value {
+        Value::String(text) => basic_string(text),
+        Value::Array(items) => format!("[{}]", items.iter().map(escaped).collect::<Vec<_>>().join(", ")),
+        Value::Table(table) => format!("{{ {} }}", assignments(table).join(", ")),
+        Value::Integer(_) | Value::Float(_) | Value::Boolean(_) | Value::Datetime(_) => value.to_string(),
+    }
+}
+
+/// The escapes of a JSON string are also valid in TOML.
+fn basic_string(text: &str) -> String {
+    let escape = |c: char| if is_display_control(c) { format!("\\u{:04X}", u32::from(c)) } else { c.to_string() };
+    json!(text).to_string().chars().map(escape).collect()
+}
+
+/// A package with its stored definition, which is complete for an admin and masked for other roles.
+pub(in crate::cli) async fn stored(client: &Client, package: &PackageName) -> Result<PackageDetail, Failed> {
+    client.get(&format!("/v1/packages/{package}")).await
+}
+
+pub(super) async fn is_admin(client: &Client) -> Result<bool, Failed> {
+    Ok(client.get::<Asker>("/v1/whoami").await?.grant.role == Role::Admin)
+}
+
+/// Prints one line for each package.
+pub(in crate::cli) async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
+    let status: Status = client.get("/v1/status").await?;
+    if status.cluster.is_none() {
+        return Err(Failed::rejected(outside(&status)));
+    }
+    if status.stale {
+        out.progress("cannot reach a leader: showing this node's last known state");
+    }
+    let nodes = |view: &PackageView| view.nodes.iter().map(|node| node.name.to_string()).collect::<Vec<_>>();
+    let summary = |view: &PackageView| {
+        json!({
+            "name": view.name, "state": view.state, "owner": view.owner, "nodes": nodes(view),
+            "revision": view.revision, "stale": status.stale,
+        })
+    };
+    out.value(&status.packages.iter().map(summary).collect::<Vec<_>>());
+    let row = |view: &PackageView| {
+        let owner = view.owner.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
+        vec![view.name.to_string(), word(view.state), owner, nodes(view).join(",")]
+    };
+    out.table(&["PACKAGE", "STATE", "OWNER", "NODES"], &status.packages.iter().map(row).collect::<Vec<_>>());
+    Ok(())
+}

@@ -1,0 +1,11 @@
+//! Everyday operation: the subcommands that start, stop, move and inspect packages.
+
+pub(super) mod exec;
+pub(super) mod logs;
+pub(super) mod maintenance;
+pub(super) mod reload;
+pub(super) mod rollout;
+pub(super) mod run;
+pub(super) mod status;
+pub(super) mod stop;
+pub(super) mod switch;

@@ -1,0 +1,127 @@
+//! `pkgctl restart`, and the wait for a restart or an update.
+
+use std::time::Duration;
+
+use clap::Parser;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::run::running;
+use crate::api::types::operations::{RestartRequest, RolloutStatus};
+use crate::api::types::{Changed, PackageDetail, Progress};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{follow, wait_limit};
+use crate::cli::forced::ForcedStops;
+use crate::cli::print::Out;
+use crate::engine::LogIndex;
+use crate::engine::view::PackageView;
+use crate::package::{Check, Package, PackageName, Resource};
+
+/// `pkgctl restart`.
+#[derive(Debug, Parser)]
+pub struct Restart {
+    /// The package
+    pub package: PackageName,
+    /// Restart even if the package or a dependent package is not expected to start again
+    #[arg(long)]
+    pub force: bool,
+    /// Do not wait for the restart to finish
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// `pkgctl restart P`.
+pub async fn restart(client: &Client, out: &Out, verb: &Restart) -> Result<(), Failed> {
+    let name = &verb.package;
+    let request = RestartRequest { force: verb.force };
+    let Changed { index, reply } = client.call("POST", &format!("/v1/packages/{name}/restart"), &request).await?;
+    if verb.no_wait {
+        out.say(&format!("restart of package '{name}' was requested; `pkgctl status {name}` shows the progress"));
+        out.value(&json!({"changed": true, "index": index, "reply": reply}));
+        return Ok(());
+    }
+    let mut forced = ForcedStops::default();
+    let view = wait(client, out, ("restart", name, index), &mut forced).await?;
+    let mut value = json!(forced.added_to(view));
+    value["changed"] = true.into();
+    out.value(&value);
+    Ok(())
+}
+
+/// A package's rollout; unsupported if the agent does not know the route.
+pub(in crate::cli) async fn status(client: &Client, name: &PackageName) -> Result<RolloutStatus, Failed> {
+    Ok(client.get_if_any(&format!("/v1/packages/{name}/rollout")).await?.unwrap_or_default())
+}
+
+/// Waits until the rollout that began with `index` has ended, and the package and its dependents run again.
+pub(in crate::cli) async fn wait(
+    client: &Client,
+    out: &Out,
+    (action, name, index): (&str, &PackageName, LogIndex),
+    forced: &mut ForcedStops,
+) -> Result<PackageView, Failed> {
+    let ended = follow_steps(&client.after_change(), out, action, name).await?;
+    if ended.began != Some(index) {
+        return Err(Failed::outcome(format!(
+            "the {action} of package '{name}' was superseded by another change; see `pkgctl status {name}`"
+        )));
+    }
+    let failed = ended.failure.map(|why| {
+        let next = if ended.restored { "the previous definition was restored; see" } else { "see" };
+        let text = format!("cannot {action} package '{name}': {why}; {next} `pkgctl logs {name}` on that node");
+        Failed::outcome(text).with_found(&json!({"restored": ended.restored}))
+    });
+    let recovery = async {
+        let view = forced.follow(client, out, name, index, running).await?;
+        for dependent in &ended.dependents {
+            follow(client, out, dependent, running).await?;
+        }
+        Ok::<_, Failed>(view)
+    };
+    match failed {
+        None => recovery.await,
+        Some(failed) if !ended.restored => Err(failed),
+        Some(failed) => Err(match recovery.await {
+            Ok(_) => failed,
+            Err(further) => failed.and(&further.message),
+        }),
+    }
+}
+
+/// Shows each step until there is none left.
+async fn follow_steps(client: &Client, out: &Out, action: &str, name: &PackageName) -> Result<RolloutStatus, Failed> {
+    let detail: PackageDetail = client.get(&format!("/v1/packages/{name}")).await?;
+    let mut current = status(client, name).await?;
+    while let Some(step) = current.step.clone() {
+        if current.maintenance.is_some() {
+            return Err(Failed::waiting(format!("the {action} of package '{name}' continues when maintenance ends")));
+        }
+        out.progress(&format!("  {step}"));
+        let next = async {
+            let mut seen = LogIndex(0);
+            loop {
+                seen = client.get::<Progress>(&format!("/v1/changes?after={seen}&within_ms=1000")).await?.applied;
+                let now = status(client, name).await?;
+                if now.step.as_ref() != Some(&step) || now.maintenance.is_some() {
+                    return Ok::<_, Failed>(now);
+                }
+            }
+        };
+        current = timeout(step_limit(&detail.definition), next).await.map_err(|_elapsed| {
+            Failed::waiting(format!(
+                "still {step}; the {action} continues in the background, see `pkgctl status {name}`"
+            ))
+        })??;
+    }
+    Ok(current)
+}
+
+/// A step stops and starts resources, and waits for the verdict of changed checks.
+fn step_limit(package: &Package) -> Duration {
+    let verdict = |check: &Check| (check.every.duration() + check.timeout.duration()) * check.failures;
+    let watch = package.resources.iter().map(Resource::update_watch).max().unwrap_or_default();
+    watch
+        + wait_limit(package)
+        + package.resources.iter().filter_map(|one| one.check.as_ref()).map(verdict).sum::<Duration>()
+}

@@ -1,0 +1,124 @@
+//! `pkgctl run` and `pkgctl clear`.
+
+use clap::Parser;
+
+use crate::api::types::{Changed, NodeRequest};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::print::Out;
+use crate::engine::Reply;
+use crate::engine::state::Desired;
+use crate::engine::view::{PackageView, StateWord};
+use crate::package::{NodeName, PackageName};
+
+/// `pkgctl run`.
+#[derive(Debug, Parser)]
+pub struct RunArgs {
+    /// The package
+    pub package: PackageName,
+    /// Re-enable only this node; the package may still start on another eligible node
+    #[arg(long)]
+    pub node: Option<NodeName>,
+    /// Do not wait for the package to start
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// `pkgctl clear`.
+#[derive(Debug, Parser)]
+pub struct Clear {
+    /// The package
+    pub package: PackageName,
+    /// The node on which the package failed, or on which you have verified that an unconfirmed stop is complete
+    #[arg(long)]
+    pub node: NodeName,
+}
+
+/// `pkgctl run P [--node N]`.
+pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Failed> {
+    let package = &verb.package;
+    let request = NodeRequest { node: verb.node.clone() };
+    let changed: Changed = client.call("POST", &format!("/v1/packages/{package}/run"), &request).await?;
+    if verb.no_wait {
+        out.say(&format!("start of package '{package}' was requested; `pkgctl status {package}` shows the progress"));
+        out.value(&changed);
+        return Ok(());
+    }
+    let view = follow(client, out, package, started).await?;
+    out.value(&view);
+    Ok(())
+}
+
+/// Like [`running`], but also fails once the package has failed on every node since `run`, even if a retry delay has
+/// already ended.
+pub(in crate::cli) fn started(view: &PackageView) -> GoalStatus {
+    match running(view) {
+        GoalStatus::Wait if view.was_failed_by_all() => {
+            // The first node's retry delay can end before the last node fails, and then replaces the package's reason.
+            let failed = view.nodes.iter().filter(|node| !node.permitted && node.failures > 0);
+            let causes: Vec<String> = failed.map(|node| format!("; {} {}", node.name, node.why)).collect();
+            GoalStatus::Missed(format!(
+                "cannot start package '{}': it has failed on every eligible node and will be retried{}. Run `pkgctl \
+                 logs {}` on one of them to see why",
+                view.name,
+                causes.concat(),
+                view.name
+            ))
+        }
+        status => status,
+    }
+}
+
+/// The goal that the package is running.
+pub fn running(view: &PackageView) -> GoalStatus {
+    let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
+    let token = view.token.map(|t| t.to_string()).unwrap_or_default();
+    match view.state {
+        // An every-node resource can be unhealthy on all nodes.
+        StateWord::Running if view.unreached => GoalStatus::Unavailable(format!(
+            "package '{}' runs on {owner} (token {token}), but {}; see `pkgctl status {}`",
+            view.name, view.reason, view.name
+        )),
+        StateWord::Running => GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token})", view.name)),
+        StateWord::Awaiting => GoalStatus::Missed(format!(
+            "package '{}' is {}. Once that is resolved, it starts automatically",
+            view.name,
+            view.headline()
+        )),
+        StateWord::Halted if view.desired == Desired::Running && view.nodes.iter().any(|node| node.permitted) => {
+            GoalStatus::Missed(format!(
+                "package '{}' is {}; it will start automatically once its dependency is running",
+                view.name,
+                view.headline()
+            ))
+        }
+        StateWord::Halted | StateWord::Held => GoalStatus::Missed(format!(
+            "package '{}' is {}; see `pkgctl status {}` and `pkgctl logs {} --node NODE` for the cause",
+            view.name,
+            view.headline(),
+            view.name,
+            view.name
+        )),
+        StateWord::FailingOver if view.failed_everywhere() => GoalStatus::Missed(format!(
+            "cannot start package '{}': {}. Run `pkgctl logs {}` on a failed node to see why",
+            view.name, view.reason, view.name
+        )),
+        StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
+    }
+}
+
+/// `pkgctl clear P --node N`.
+pub async fn clear(client: &Client, out: &Out, verb: &Clear) -> Result<(), Failed> {
+    let request = NodeRequest { node: Some(verb.node.clone()) };
+    let changed: Changed = client.call("POST", &format!("/v1/packages/{}/clear", verb.package), &request).await?;
+    match changed.reply {
+        Reply::Already => out.say(&format!(
+            "package '{}' has no retry delay on {}: nothing to clear; `pkgctl run {}` undoes `pkgctl stop`",
+            verb.package, verb.node, verb.package
+        )),
+        _ => out.say(&format!("cleared the failure of package '{}' on {}", verb.package, verb.node)),
+    }
+    out.value(&changed);
+    Ok(())
+}

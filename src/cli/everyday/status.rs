@@ -1,0 +1,224 @@
+//! `pkgctl status [P]`.
+
+use std::fmt::Display;
+
+use clap::Parser;
+use serde::Deserialize;
+
+use crate::api::local::LivePackage;
+use crate::api::types::keep_running::StatusJson;
+use crate::api::types::{ClusterStatus, PackageDetail, Status};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::{Out, when, word};
+use crate::engine::state::ResourceState;
+use crate::engine::view::{PackageView, ResourceView};
+use crate::package::{ClusterName, On, PackageName};
+
+/// How many of a package's latest events `status P` shows.
+const EVENTS_SHOWN: usize = 5;
+
+/// `pkgctl status`.
+#[derive(Debug, Parser)]
+pub struct StatusArgs {
+    /// Show this package in detail
+    pub package: Option<PackageName>,
+}
+
+/// The cluster in a line and its packages in a table, or one package in detail.
+pub async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -> Result<(), Failed> {
+    match package {
+        None => all(client, out).await,
+        Some(package) => one(client, out, package).await,
+    }
+}
+
+async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
+    let (status, live) = fetch(client).await?;
+    let mut json = StatusJson::from(status.clone());
+    json.live.clone_from(&live);
+    out.value(&json);
+    let Some(cluster) = &status.cluster else {
+        out.say(&outside(&status));
+        return Ok(());
+    };
+    out.say(&headline(cluster, &status));
+    warnings(out, cluster, status.stale);
+    if status.packages.is_empty() {
+        let template = client.places.template();
+        let copy = if template.exists() { format!(", or copy {}", template.display()) } else { String::new() };
+        out.say(&format!("no packages: write a file with `pkgctl new NAME --ip ADDRESS/PREFIX --unit UNIT`{copy}"));
+        return Ok(());
+    }
+    packages(out, &status.packages, status.stale);
+    live_packages(out, &status, &live);
+    Ok(())
+}
+
+/// The status and, if it is stale, the present state of the node's own packages.
+async fn fetch(client: &Client) -> Result<(Status, Vec<LivePackage>), Failed> {
+    #[derive(Deserialize)]
+    struct Live {
+        #[serde(default)]
+        live: Vec<LivePackage>,
+    }
+    let json: serde_json::Value = client.get("/v1/status").await?;
+    let unreadable = |error| Failed::outcome(format!("cannot parse the agent's status: {error}"));
+    Ok((Status::deserialize(&json).map_err(unreadable)?, Live::deserialize(&json).map_err(unreadable)?.live))
+}
+
+fn live_packages(out: &Out, status: &Status, live: &[LivePackage]) {
+    if live.is_empty() {
+        return;
+    }
+    let row = |one: &LivePackage| vec![one.name.to_string(), one.state.word().to_owned(), one.reason.clone()];
+    out.say("");
+    out.table(&["PACKAGE", &format!("NOW ON {}", status.node), "REASON"], &live.iter().map(row).collect::<Vec<_>>());
+}
+
+/// Prints the table of packages. For a stale status, the state column is headed WAS.
+fn packages(out: &Out, views: &[PackageView], stale: bool) {
+    let rows: Vec<Vec<String>> = views.iter().map(row).collect();
+    out.table(&["PACKAGE", if stale { "WAS" } else { "STATE" }, "OWNER", "TOKEN", "SINCE", "REASON"], &rows);
+}
+
+/// The message for a node that is in no cluster.
+pub fn outside(status: &Status) -> String {
+    let never = || {
+        "this node is not in a cluster yet; create one with `pkgctl cluster init`, or join one with `pkgctl cluster \
+         join TOKEN`"
+            .to_owned()
+    };
+    status.removed.as_ref().map_or_else(never, |removed| removed.sentence.clone())
+}
+
+/// `cluster NAME (ID)`. The default name is omitted, because it is also "cluster".
+pub(in crate::cli) fn title(name: &str, id: &impl Display) -> String {
+    if name == ClusterName::default().as_str() { format!("cluster {id}") } else { format!("cluster {name} ({id})") }
+}
+
+fn headline(cluster: &ClusterStatus, status: &Status) -> String {
+    let voters = match cluster.nodes.iter().filter(|n| n.voter).count() {
+        1 => "1 voter".to_owned(),
+        n => format!("{n} voters"),
+    };
+    let witnesses: Vec<&str> = cluster.nodes.iter().filter(|n| n.witness).map(|n| n.name.as_str()).collect();
+    let witnesses = if witnesses.is_empty() { String::new() } else { format!(" (witness: {})", witnesses.join(", ")) };
+    let leader = cluster.leader.as_ref().map_or_else(|| "none".to_owned(), ToString::to_string);
+    let scheduling = status.local.scheduling.as_deref().unwrap_or("unknown (no keeper)");
+    let survives = match cluster.survives {
+        _ if cluster.is_failover_off() => "FAILOVER IS OFF".to_owned(),
+        1 => "survives 1 failure".to_owned(),
+        n => format!("survives {n} failures"),
+    };
+    format!(
+        "{}: {voters}{witnesses}, leader {leader}, {survives}, profile {}, scheduling {scheduling}",
+        title(&cluster.name, &cluster.id),
+        cluster.profile.word()
+    )
+}
+
+/// Prints the cluster's warnings, including a stale status and unresponsive nodes.
+pub fn warnings(out: &Out, cluster: &ClusterStatus, stale: bool) {
+    if stale {
+        out.warn("cannot reach a leader: showing this node's last known state");
+    }
+    for text in &cluster.warnings {
+        out.warn(text);
+    }
+    let silent = cluster.nodes.iter().filter(|n| n.silent);
+    for n in silent {
+        out.warn(&format!("{} is unresponsive", n.name));
+    }
+}
+
+fn or_dash<T: ToString>(value: Option<&T>) -> String {
+    value.map_or_else(|| "-".to_owned(), ToString::to_string)
+}
+
+fn row(view: &PackageView) -> Vec<String> {
+    vec![
+        view.name.to_string(),
+        word(view.state),
+        or_dash(view.owner.as_ref()),
+        or_dash(view.token.as_ref()),
+        when(view.since),
+        view.reason.clone(),
+    ]
+}
+
+async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Failed> {
+    let detail: PackageDetail = match client.get(&format!("/v1/packages/{package}")).await {
+        Err(failed) if failed.is_unreachable() && !out.is_json() => {
+            last_known(client, out, package).await;
+            return Err(failed);
+        }
+        answer => answer?,
+    };
+    let detail = PackageDetail { definition: detail.definition.masked(), ..detail };
+    out.value(&detail);
+    let view = &detail.view;
+    packages(out, std::slice::from_ref(view), false);
+    out.say("");
+    let resources: Vec<Vec<String>> = view.resources.iter().flat_map(|resource| rows(&detail, resource)).collect();
+    out.table(&["RESOURCE", "KIND", "STATE", "GUARANTEE", "DETAIL"], &resources);
+    out.say("");
+    let nodes: Vec<Vec<String>> = view
+        .nodes
+        .iter()
+        .map(|n| {
+            vec![n.name.to_string(), if n.eligible { "yes" } else { "no" }.to_owned(), when(n.since), n.why.clone()]
+        })
+        .collect();
+    out.table(&["NODE", "ELIGIBLE", "SINCE", "REASON"], &nodes);
+    let latest = &detail.events[detail.events.len().saturating_sub(EVENTS_SHOWN)..];
+    if !latest.is_empty() {
+        out.say("");
+        let rows: Vec<Vec<String>> =
+            latest.iter().map(|e| vec![when(Some(e.wall)), or_dash(e.node.as_ref()), e.why.to_string()]).collect();
+        out.table(&["WHEN", "NODE", "WHAT HAPPENED"], &rows);
+    }
+    Ok(())
+}
+
+/// Prints this node's last known state of a package, or nothing if the agent is unreachable.
+async fn last_known(client: &Client, out: &Out, package: &PackageName) {
+    let Ok((status, mut live)) = fetch(client).await else { return };
+    if let Some(cluster) = &status.cluster {
+        warnings(out, cluster, status.stale);
+    }
+    if let Some(view) = status.packages.iter().find(|view| view.name == *package) {
+        packages(out, std::slice::from_ref(view), status.stale);
+    }
+    live.retain(|one| one.name == *package);
+    live_packages(out, &status, &live);
+}
+
+/// A resource's table rows. Every-node and replicated resources have one per node, without a guarantee because no lease
+/// covers them.
+fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
+    let name = &view.resource.name;
+    let kind = view.resource.kind.word();
+    let row = |name: String, up: ResourceState, guarantee: &str, detail: &str| {
+        vec![name, kind.to_owned(), up.word().to_owned(), guarantee.to_owned(), detail.to_owned()]
+    };
+    // An agent of 0.1.0 reports no guarantee.
+    let nominal = detail.definition.guarantee(&view.resource).word();
+    let guarantee = if view.guarantee.is_empty() { nominal } else { &view.guarantee };
+    let owned = view.resource.on.is_owner().then(|| row(name.to_string(), view.state, guarantee, &view.detail));
+    let is_everywhere = view.resource.on == On::EveryNode || view.resource.is_replicated();
+    let each = detail.view.nodes.iter().filter(|_| is_everywhere).map(|node| {
+        let said = node.resources.iter().find(|said| said.name == *name);
+        let (up, shown) = said.map_or((ResourceState::Down, ""), |said| (said.state, said.detail.as_str()));
+        row(format!("{name} on {}", node.name), up, "-", shown)
+    });
+    owned.into_iter().chain(each).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_default_cluster_name_is_not_repeated() {
+        assert_eq!(["cluster", "prod"].map(|name| super::title(name, &7)), ["cluster 7", "cluster prod (7)"]);
+    }
+}

@@ -1,0 +1,107 @@
+//! `pkgctl stop` and `pkgctl halt`. The output always states whether a standby took over or the package is down.
+
+use clap::Parser;
+
+use crate::api::types::{StopRequest, Stopped};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{GoalStatus, is_owned_since, owner_name};
+use crate::cli::forced::ForcedStops;
+use crate::cli::print::Out;
+use crate::engine::LogIndex;
+use crate::engine::command::StopScope;
+use crate::engine::state::Desired;
+use crate::engine::view::{PackageView, StateWord};
+use crate::package::{NodeName, PackageName};
+
+/// `pkgctl stop`.
+#[derive(Debug, Clone, Parser)]
+pub struct Stop {
+    /// The package
+    pub package: PackageName,
+    /// Keep the package off this node until `pkgctl run`; if the package runs there, it stops and a standby takes over
+    #[arg(long, conflicts_with = "everywhere")]
+    pub node: Option<NodeName>,
+    /// Stop the package on all nodes (same as `pkgctl halt`)
+    #[arg(long)]
+    pub everywhere: bool,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// `pkgctl halt`.
+#[derive(Debug, Parser)]
+pub struct Halt {
+    /// The package
+    pub package: PackageName,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+impl Halt {
+    /// The same as `stop --everywhere`.
+    pub fn everywhere(&self) -> Stop {
+        Stop { package: self.package.clone(), node: None, everywhere: true, no_wait: self.no_wait }
+    }
+}
+
+/// `pkgctl stop P [--node N | --everywhere]`.
+pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed> {
+    let package = &verb.package;
+    let scope = match (&verb.node, verb.everywhere) {
+        (_, true) => StopScope::Everywhere,
+        (Some(node), false) => StopScope::Node(node.clone()),
+        (None, false) => StopScope::Owner,
+    };
+    let request = StopRequest { scope: scope.clone() };
+    let stopped: Stopped = client.call("POST", &format!("/v1/packages/{package}/stop"), &request).await?;
+    if verb.no_wait {
+        out.say(&format!("package '{package}' is being stopped; `pkgctl status {package}` shows the progress"));
+        out.value(&stopped);
+        return Ok(());
+    }
+    let mut forced = ForcedStops::default();
+    let view = forced.follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped)).await?;
+    out.value(&forced.added_to(view));
+    Ok(())
+}
+
+fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> GoalStatus {
+    let name = &view.name;
+    let again = format!("`pkgctl run {name}` starts it again");
+    match (scope, &stopped.node, view.state) {
+        (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
+        (StopScope::Everywhere, _, StateWord::Halted) => {
+            GoalStatus::Reached(format!("package '{name}' is stopped in the whole cluster; {again}"))
+        }
+        (StopScope::Everywhere, ..) if view.desired == Desired::Running => GoalStatus::Missed(format!(
+            "package '{name}' was started again by a later request; it is {}",
+            view.headline()
+        )),
+        (_, _, StateWord::Awaiting) if view.owner.is_some() => super::run::running(view),
+        (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => GoalStatus::Reached(
+            format!("package '{name}' is stopped and no node has taken over: {}; {again}", view.reason),
+        ),
+        (StopScope::Owner | StopScope::Node(_), ..) if view.failed_everywhere() => {
+            GoalStatus::Reached(format!("package '{name}' is stopped and no node has taken over: {}", view.reason))
+        }
+        (StopScope::Owner | StopScope::Node(_), Some(node), StateWord::Running) => elsewhere(view, node, stopped.index),
+        (StopScope::Everywhere | StopScope::Owner | StopScope::Node(_), ..) => GoalStatus::Wait,
+    }
+}
+
+/// The result for a package that is running: success on another node, and failure on the node where it was stopped.
+fn elsewhere(view: &PackageView, node: &NodeName, stopped: LogIndex) -> GoalStatus {
+    let (name, owner) = (&view.name, owner_name(view));
+    let stays_out = format!("{node} is disabled for this package until `pkgctl run {name}`");
+    match view.owner.as_ref() == Some(node) {
+        true => GoalStatus::Missed(format!("package '{name}' runs on {node}: it was started again by a later request")),
+        false if is_owned_since(view, stopped) && view.unreached => super::run::running(view),
+        false if is_owned_since(view, stopped) => {
+            GoalStatus::Reached(format!("package '{name}' stopped on {node} and respawned on {owner}; {stays_out}"))
+        }
+        false => GoalStatus::Reached(format!("package '{name}' runs on {owner}; {stays_out}")),
+    }
+}

@@ -1,0 +1,137 @@
+//! `pkgctl move`: a planned switchover.
+
+use clap::Parser;
+
+use crate::api::routes::WithEffects;
+use crate::api::types::{MoveRequest, Moving, PackageDetail};
+use crate::cli::client::Client;
+use crate::cli::effects;
+use crate::cli::exit::Failed;
+use crate::cli::follow::{GoalStatus, is_owned_since, owner_name};
+use crate::cli::forced::ForcedStops;
+use crate::cli::print::Out;
+use crate::engine::view::{PackageView, StateWord};
+use crate::package::{NodeName, PackageName};
+
+/// `pkgctl move`.
+#[derive(Debug, Parser)]
+pub struct Move {
+    /// The package
+    pub package: PackageName,
+    /// The target node [default: the first eligible standby in the package's order of preference]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<NodeName>,
+    /// Same as --to
+    #[arg(value_name = "NODE", conflicts_with = "to", hide = true)]
+    pub node: Option<NodeName>,
+    /// Do not wait for the outcome
+    #[arg(long)]
+    pub no_wait: bool,
+}
+
+/// The command line of `pkgctl move`.
+#[derive(Debug, Parser)]
+pub struct Switchover {
+    #[command(flatten)]
+    pub(in crate::cli) target: Move,
+    /// Move even if the package or a dependent package is not expected to run afterwards
+    #[arg(long)]
+    pub(in crate::cli) force: bool,
+}
+
+/// `pkgctl move P [--to N]`.
+pub async fn switch(client: &Client, out: &Out, verb: &Move, force: bool) -> Result<(), Failed> {
+    let package = &verb.package;
+    let started = request(client, package, verb.to.clone().or_else(|| verb.node.clone()), force).await?;
+    if verb.no_wait {
+        for warning in &started.warnings {
+            out.warn(warning);
+        }
+        out.say(&format!("package '{package}' is moving from {} to {}", started.answer.from, started.answer.to));
+        out.value(&started);
+        return Ok(());
+    }
+    let mut forced = ForcedStops::default();
+    let view = complete(client, out, &mut forced, &started).await?;
+    out.value(&forced.added_to(view));
+    Ok(())
+}
+
+/// Moves a package and waits, as a step of another subcommand that prints its own result.
+pub async fn moved(
+    client: &Client,
+    out: &Out,
+    package: &PackageName,
+    to: Option<NodeName>,
+    force: bool,
+) -> Result<Moving, Failed> {
+    let started = request(client, package, to, force).await?;
+    complete(client, out, &mut ForcedStops::default(), &started).await?;
+    Ok(started.answer)
+}
+
+async fn request(
+    client: &Client,
+    package: &PackageName,
+    to: Option<NodeName>,
+    force: bool,
+) -> Result<WithEffects<Moving>, Failed> {
+    let query = if force { "?force=true" } else { "" };
+    client.call("POST", &format!("/v1/packages/{package}/move{query}"), &MoveRequest { to }).await
+}
+
+/// Waits for the package and its dependents.
+async fn complete(
+    client: &Client,
+    out: &Out,
+    forced: &mut ForcedStops,
+    started: &WithEffects<Moving>,
+) -> Result<PackageView, Failed> {
+    let moving = &started.answer;
+    // The dependents come first: if one fails to start, the package moves back.
+    let dependents = effects::wait(client, out, forced, started, moving.index).await;
+    match forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await {
+        Ok(view) => dependents.map(|()| view),
+        Err(failed) => {
+            let more = failure(client, moving).await.into_iter().chain(dependents.err().map(|more| more.message));
+            Err(more.fold(failed, |failed, more| failed.and(&more)))
+        }
+    }
+}
+
+/// Why the package failed on the target, if it did.
+async fn failure(client: &Client, moving: &Moving) -> Option<String> {
+    let detail: PackageDetail = client.get(&format!("/v1/packages/{}", moving.package)).await.ok()?;
+    let mut since = detail.events.iter().filter(|event| event.index > moving.index);
+    let failed = since.find(|event| event.what == "failed" && event.node.as_ref() == Some(&moving.to))?;
+    Some(failed.why.to_string())
+}
+
+fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {
+    let name = &view.name;
+    let reason = &view.reason;
+    match view.state {
+        StateWord::Running if !is_owned_since(view, moving.index) => GoalStatus::Missed(format!(
+            "package '{name}' stays on {}: the move was cancelled by a later change",
+            moving.from
+        )),
+        StateWord::Running if view.owner.as_ref() == Some(&moving.to) && view.unreached => super::run::running(view),
+        StateWord::Running if view.owner.as_ref() == Some(&moving.to) => {
+            GoalStatus::Reached(format!("package '{name}' moved from {} to {}", moving.from, moving.to))
+        }
+        StateWord::Running => {
+            let to = &moving.to;
+            let owner = owner_name(view);
+            GoalStatus::Missed(format!(
+                "package '{name}' did not start on {to} or has since left it; it runs on {owner} ({reason})"
+            ))
+        }
+        StateWord::Halted | StateWord::Held | StateWord::Awaiting => {
+            GoalStatus::Missed(format!("package '{name}' is {}", view.headline()))
+        }
+        StateWord::FailingOver if view.failed_everywhere() => {
+            GoalStatus::Missed(format!("package '{name}' is {}", view.headline()))
+        }
+        StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
+    }
+}

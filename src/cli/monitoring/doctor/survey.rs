@@ -1,0 +1,153 @@
+//! Queries the cluster for `pkgctl doctor`. A query that fails becomes a finding, and the others continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use serde::de::DeserializeOwned;
+
+use super::Finding;
+use crate::api::types::diagnostics::NodeDiagnostics;
+use crate::api::types::two_node::TwoNodeStatus;
+use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceTest, FenceView, PackageDetail, Status, WorkedOn};
+use crate::cli::client::Client;
+use crate::cli::everyday::status::outside;
+use crate::cli::exit::Failed;
+use crate::engine::forecast::Forecast;
+use crate::engine::placement::readiness::ReadinessView;
+use crate::engine::replication::ReplicaView;
+use crate::engine::state::Desired;
+use crate::engine::view::PackageView;
+use crate::package::{NodeName, PackageName};
+
+/// Packages that are checked at the same time. A check can run scripts on every node.
+const CONCURRENT_CHECKS: usize = 4;
+
+pub(super) struct Survey {
+    pub status: Status,
+    pub cluster: ClusterStatus,
+    pub two_node: TwoNodeStatus,
+    pub nodes: Vec<NodeDiagnostics>,
+    /// This and the following results need a leader, and are empty without one.
+    pub maintenance: Vec<WorkedOn>,
+    pub fences: Vec<FenceView>,
+    /// The effect of losing each node that owns a package.
+    pub losses: BTreeMap<NodeName, Forecast>,
+    /// The live check of each package that should be running.
+    pub checks: BTreeMap<PackageName, Vec<Examined>>,
+    /// The `apart_from` setting of each package that should be running.
+    pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
+    /// The copies of replicated resources.
+    pub replicas: Vec<ReplicaView>,
+    /// Empty if the agent is older than 0.4.0.
+    pub verdicts: Vec<ReadinessView>,
+    /// The results of `pkgctl fence test` for each node with a device.
+    pub fence_tests: BTreeMap<NodeName, Vec<FenceTest>>,
+    /// Queries that failed.
+    pub gaps: Vec<Finding>,
+}
+
+impl Survey {
+    /// Fails only if there is no cluster to examine.
+    pub(super) async fn take(client: &Client, logs: bool) -> Result<Self, Finding> {
+        let status: Status = client.get("/v1/status").await.map_err(|failed| {
+            Finding::problem("agent", failed.message, "start the agent, or run `pkgctl doctor` on another node")
+        })?;
+        let cluster = status.cluster.clone();
+        let cluster = cluster.ok_or_else(|| Finding::problem("cluster", "there is no cluster", outside(&status)))?;
+        let mut gaps = Vec::new();
+        let nodes = get(client, &format!("/v1/diagnostics?logs={logs}"), "the nodes", &mut gaps).await;
+        let (mut maintenance, mut fences, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut losses, mut checks, mut apart_from) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut verdicts = Vec::new();
+        if !status.stale {
+            match client.get_if_any("/v1/readiness").await {
+                Ok(found) => verdicts = found.unwrap_or_default(),
+                Err(failed) => gaps.push(gap("the standbys", &failed)),
+            }
+            maintenance = get(client, "/v1/maintenance", "maintenance mode", &mut gaps).await;
+            fences = get(client, "/v1/fences", "the fence devices", &mut gaps).await;
+            if status.packages.iter().flat_map(|view| &view.resources).any(|one| one.resource.is_replicated()) {
+                replicas = get(client, "/v1/replicas", "the replicas", &mut gaps).await;
+            }
+            for owner in status.packages.iter().filter_map(|view| view.owner.as_ref()).collect::<BTreeSet<_>>() {
+                let (path, what) = (format!("/v1/plan?lose={owner}"), format!("the loss of {owner}"));
+                losses.insert(owner.clone(), get(client, &path, &what, &mut gaps).await);
+            }
+            for name in active(&status).map(|view| &view.name) {
+                match client.get::<PackageDetail>(&format!("/v1/packages/{name}")).await {
+                    Ok(stored) => {
+                        apart_from.insert(name.clone(), stored.definition.wishes.apart_from.into_iter().collect());
+                    }
+                    Err(failed) => gaps.push(gap(&format!("the constraints of package '{name}'"), &failed)),
+                }
+            }
+            let check = async |view: &PackageView| {
+                let path = format!("/v1/packages/{}/check", view.name);
+                (view.name.clone(), client.call("POST", &path, &CheckRequest::default()).await)
+            };
+            let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
+            while let Some((name, result)) = results.next().await {
+                match result {
+                    Ok(nodes) => drop(checks.insert(name, nodes)),
+                    Err(failed) => gaps.push(gap(&format!("package '{name}'"), &failed)),
+                }
+            }
+        }
+        let fence_tests = test_fences(client, &fences, &mut gaps).await;
+        Ok(Self {
+            status,
+            cluster,
+            two_node: crate::cli::administration::two_node::mode(client).await,
+            nodes,
+            maintenance,
+            fences,
+            losses,
+            checks,
+            apart_from,
+            replicas,
+            verdicts,
+            fence_tests,
+            gaps,
+        })
+    }
+
+    pub(super) fn is_down(&self, name: &NodeName) -> bool {
+        self.cluster.nodes.iter().any(|node| node.name == *name && (node.session.is_none() || node.silent))
+    }
+}
+
+async fn test_fences(
+    client: &Client,
+    fences: &[FenceView],
+    gaps: &mut Vec<Finding>,
+) -> BTreeMap<NodeName, Vec<FenceTest>> {
+    let mut tests = BTreeMap::new();
+    // One at a time, because several nodes can share a device that permits few sessions.
+    for node in fences.iter().filter(|fence| fence.device.is_some()).map(|fence| &fence.node) {
+        match client.call("POST", &format!("/v1/fences/{node}/test"), &serde_json::json!({})).await {
+            Ok(results) => drop(tests.insert(node.clone(), results)),
+            Err(failed) => gaps.push(gap(&format!("the fence device of {node}"), &failed)),
+        }
+    }
+    tests
+}
+
+/// The packages that should be running.
+pub(super) fn active(status: &Status) -> impl Iterator<Item = &PackageView> {
+    status.packages.iter().filter(|view| view.desired == Desired::Running)
+}
+
+async fn get<T: DeserializeOwned + Default>(client: &Client, path: &str, what: &str, gaps: &mut Vec<Finding>) -> T {
+    client.get(path).await.unwrap_or_else(|failed| {
+        gaps.push(gap(what, &failed));
+        T::default()
+    })
+}
+
+fn gap(what: &str, failed: &Failed) -> Finding {
+    let remedy = match failed.is_any_of(&["not_permitted"]) {
+        true => "run `pkgctl doctor` as an admin",
+        false => "check `pkgctl status`, then run `pkgctl doctor` again",
+    };
+    Finding::problem("incomplete", format!("cannot check {what}: {}", failed.message), remedy)
+}

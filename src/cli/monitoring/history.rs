@@ -1,0 +1,216 @@
+//! `pkgctl history`: lists incidents, or shows the timeline of one.
+
+use std::time::Duration;
+
+use clap::Parser;
+
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::{Out, when};
+use crate::engine::WallMillis;
+use crate::engine::incident::{Incident, IncidentKind, IncidentPhase};
+use crate::package::{Millis, PackageName};
+
+/// The line width if the terminal's is unknown.
+const WIDTH_DEFAULT: usize = 80;
+/// The maximum number of failure causes printed below the bars.
+const CAUSES_MAX: usize = 10;
+/// The minimum width of the bar area.
+const BAR_MIN: usize = 10;
+
+pub const EXAMPLES: &str = "\
+Examples:
+  pkgctl history                  list the incidents of the last week
+  pkgctl history web --since 2d   list only those of package web
+  pkgctl history 4711             show the timeline of incident 4711";
+
+/// `pkgctl history`.
+#[derive(Debug, Parser)]
+pub struct HistoryArgs {
+    /// A package whose incidents to list, or the ID of an incident whose phases to show
+    #[arg(value_name = "PACKAGE|ID", value_parser = subject)]
+    pub of: Option<HistorySubject>,
+    /// How far to look back
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lookback)]
+    pub since: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistorySubject {
+    Package(PackageName),
+    Incident(u64),
+}
+
+fn lookback(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text.trim()).map_err(|_| "expected a duration such as 12h or 30d".to_owned())
+}
+
+fn subject(text: &str) -> Result<HistorySubject, String> {
+    match text.parse() {
+        Ok(id) => Ok(HistorySubject::Incident(id)),
+        Err(_) => Ok(HistorySubject::Package(text.parse().map_err(|error| format!("{error}"))?)),
+    }
+}
+
+/// Prints a table of incidents, or the timeline of one.
+pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
+    let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
+    let path = match &verb.of {
+        None => format!("/v1/incidents?last_ms={last}"),
+        Some(HistorySubject::Package(package)) => format!("/v1/incidents?last_ms={last}&package={package}"),
+        Some(HistorySubject::Incident(id)) => format!("/v1/incidents?id={id}"),
+    };
+    let incidents: Vec<Incident> = client.get(&path).await?;
+    if let (Some(HistorySubject::Incident(id)), true) = (&verb.of, incidents.is_empty()) {
+        let text =
+            format!("this node has no record of incident {id}; list incidents with `pkgctl history --since 90d`");
+        return Err(Failed::outcome(text));
+    }
+    out.value(&incidents);
+    match &verb.of {
+        Some(HistorySubject::Incident(_)) => {
+            let each: Vec<String> = incidents.iter().map(|incident| timeline(incident, width()).join("\n")).collect();
+            out.say(&each.join("\n\n"));
+        }
+        _ if incidents.is_empty() => {
+            let time = humantime::format_duration(Duration::from_secs(verb.since.as_secs()));
+            let of = match &verb.of {
+                Some(HistorySubject::Package(package)) => format!(" for package '{package}'"),
+                Some(HistorySubject::Incident(_)) | None => String::new(),
+            };
+            out.say(&format!("this node has recorded no incidents{of} in the last {time}"));
+        }
+        _ => list(out, &incidents),
+    }
+    Ok(())
+}
+
+fn list(out: &Out, incidents: &[Incident]) {
+    let row = |incident: &Incident| {
+        vec![
+            incident.id.to_string(),
+            when(Some(incident.since)),
+            incident.package.to_string(),
+            what(incident),
+            away(incident),
+            incident.why.clone(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = incidents.iter().map(row).collect();
+    out.table(&["ID", "WHEN", "PACKAGE", "EVENT", "DOWNTIME", "REASON"], &rows);
+}
+
+/// `failover n1 → n2`.
+fn what(incident: &Incident) -> String {
+    let word = incident.label();
+    match (&incident.from, &incident.to) {
+        (Some(from), Some(to)) if from == to => format!("{word}, back on {to}"),
+        (Some(from), Some(to)) => format!("{word} {from} → {to}"),
+        (Some(node), None) => format!("{word} on {node}"),
+        (None, Some(node)) => format!("{word} on {node}"),
+        (None, None) => word.to_owned(),
+    }
+}
+
+/// The downtime or, for an unfinished incident, its outcome so far.
+fn away(incident: &Incident) -> String {
+    match (incident.away, incident.until) {
+        (Some(away), _) => time(away),
+        (None, None) => incident.outcome.word().to_owned(),
+        (None, Some(_)) => "-".to_owned(),
+    }
+}
+
+fn time(time: Millis) -> String {
+    match time.0 {
+        ms @ 0..10_000 => format!("{ms} ms"),
+        ms => format!("{}.{} s", ms / 1000, ms % 1000 / 100),
+    }
+}
+
+/// A summary of the incident, and a bar for each phase, scaled to `width`.
+fn timeline(incident: &Incident, width: usize) -> Vec<String> {
+    let total = incident.phases.iter().map(|phase| phase.began.0 + phase.took.0).max().unwrap_or(0).max(1);
+    let mut lines = vec![format!("{} of package '{}'", what(incident), incident.package)];
+    lines.push(format!("  when     {}", when(Some(incident.since))));
+    lines.push(format!("  why      {}", incident.why));
+    lines.push(format!("  by       {}", incident.by));
+    let away = match (incident.away, incident.kind) {
+        (Some(away), _) => format!(", down for {}", time(away)),
+        (None, IncidentKind::Start | IncidentKind::Stop) => {
+            incident.until.map(|until| format!(" after {}", since(incident, until))).unwrap_or_default()
+        }
+        (None, _) => String::new(),
+    };
+    lines.push(format!("  outcome  {}{away}", incident.outcome.word()));
+    let texts: Vec<String> = incident.phases.iter().map(phase).collect();
+    let longest = texts.iter().map(|text| text.chars().count()).max().unwrap_or(0);
+    let room = width.saturating_sub(longest + 4).clamp(BAR_MIN, 60);
+    let cells = |ms: u64| usize::try_from(ms * room as u64 / total).unwrap_or(room);
+    lines.push(String::new());
+    for (phase, text) in incident.phases.iter().zip(texts) {
+        let from = cells(phase.began.0).min(room - 1);
+        let long = cells(phase.took.0).clamp(1, room - from);
+        let bar = format!("{}{}", " ".repeat(from), "█".repeat(long));
+        lines.push(format!("  {bar:room$}  {text}"));
+    }
+    if incident.left_out > 0 {
+        lines.push(format!("  ({} similar phases in between were not recorded)", incident.left_out));
+    }
+    let mut causes: Vec<&String> = incident.phases.iter().filter_map(|phase| phase.why.as_ref()).collect();
+    causes.dedup();
+    if !causes.is_empty() {
+        lines.push(String::new());
+        lines.extend(causes.iter().take(CAUSES_MAX).map(|why| format!("  {why}")));
+    }
+    lines
+}
+
+fn since(incident: &Incident, until: WallMillis) -> String {
+    time(Millis(until.0.saturating_sub(incident.since.0)))
+}
+
+/// `12 ms  app starts on n2`.
+fn phase(phase: &IncidentPhase) -> String {
+    let node = phase.node.as_ref();
+    let text = match (&phase.resource, node) {
+        (Some(resource), Some(node)) => format!("{resource} {} on {node}", phase.what.word()),
+        (Some(resource), None) => format!("{resource} {}", phase.what.word()),
+        (None, Some(node)) => format!("{node}: {}", phase.what.word()),
+        (None, None) => phase.what.word().to_owned(),
+    };
+    format!("{:>8}  {text}", time(phase.took))
+}
+
+fn width() -> usize {
+    terminal_size::terminal_size().map_or(WIDTH_DEFAULT, |(width, _)| width.0.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_phases_of_an_incident_are_bars_that_fit_the_terminal() {
+        let incident: Incident = serde_json::from_value(serde_json::json!({
+            "id": 7, "package": "web", "kind": "failover", "from": "n1", "to": "n2", "since": 0, "until": 1500, "away": 1500,
+            "outcome": "running", "why": "n1 is silent", "reason": "silent", "by": "planner@n3",
+            "phases": [
+                {"what": "silence", "node": "n1", "began": 0, "took": 1000},
+                {"what": "agreement", "node": "n1", "began": 1000, "took": 480},
+                {"what": "start", "resource": "ip", "node": "n2", "began": 1481, "took": 2},
+                {"what": "start", "resource": "app", "node": "n2", "began": 1483, "took": 17},
+            ],
+        }))
+        .unwrap();
+        for width in [40, 80, 200] {
+            let lines = timeline(&incident, width);
+            assert!(lines.iter().skip(6).all(|line| line.chars().count() <= width.max(60)), "{lines:#?}");
+            let bar = |line: &String| line.chars().filter(|char| *char == '█').count();
+            let bars: Vec<usize> = lines.iter().skip(6).map(bar).collect();
+            assert!(bars[0] > bars[1] && bars[1] > bars[2] && bars[2] == 1 && bars[3] == 1, "{lines:#?}");
+        }
+        assert_eq!(what(&incident), "failover n1 → n2");
+        assert_eq!(timeline(&incident, 80)[4], "  outcome  running, down for 1500 ms");
+    }
+}

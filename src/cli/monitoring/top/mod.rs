@@ -1,0 +1,164 @@
+//! `pkgctl top`: the web UI's overview in a terminal, with keys for the same actions.
+//!
+//! `screen` holds the state and handles keys without I/O, and `draw` renders it. This module drives the terminal and
+//! the requests.
+
+mod draw;
+mod screen;
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use ratatui::crossterm::event::{self, Event, KeyEventKind};
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use self::screen::{Action, Detail, Effect, Screen, Update};
+use crate::api::types::Asker;
+use crate::api::types::overview::Overview;
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::Out;
+use crate::engine::WallMillis;
+use crate::engine::forecast::Forecast;
+use crate::engine::incident::Incident;
+use crate::engine::view::PackageView;
+use crate::net::http::{Call, Method};
+use crate::package::PackageName;
+
+/// Timeout of one long poll of the overview.
+const POLL_MS: u64 = 4_000;
+/// Delay before a failed overview request is retried.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How often elapsed times are refreshed. Only changed cells are sent to the terminal.
+const TICK: Duration = Duration::from_secs(5);
+/// How far back the incidents of a package are shown.
+const PAST_MS: u64 = 30 * 24 * 60 * 60 * 1000;
+
+type PendingRequest<'a> = LocalBoxFuture<'a, Update>;
+
+/// Shows the cluster until the user quits.
+pub async fn top(client: &Client, out: &Out) -> Result<(), Failed> {
+    if out.is_json() || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
+        let text = "`pkgctl top` needs a terminal; use `pkgctl status` instead, with --json for scripts";
+        return Err(Failed::usage(text.to_owned()));
+    }
+    let client = client.quiet();
+    // Report an unreachable agent before switching to full-screen mode.
+    let first: Overview = client.get("/v1/overview").await?;
+    let Asker { now, .. } = client.get("/v1/whoami").await?;
+    let mut terminal = ratatui::init();
+    let ended = show(&client, first, now, &mut terminal).await;
+    ratatui::restore();
+    ended.map_err(|e| Failed::outcome(format!("cannot use the terminal: {e}")))
+}
+
+async fn show(
+    client: &Client,
+    first: Overview,
+    began: WallMillis,
+    terminal: &mut ratatui::DefaultTerminal,
+) -> std::io::Result<()> {
+    let mut screen = Screen::new(first);
+    let mut keys = terminal_events();
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Use the agent's clock, which may differ from this machine's.
+    let first_tick = tick.tick().await;
+    let mut now = began;
+    let mut requests: FuturesUnordered<PendingRequest<'_>> = FuturesUnordered::new();
+    requests.push(follow(client, String::new()).boxed_local());
+    loop {
+        terminal.draw(|frame| draw::draw(frame, &screen, now))?;
+        let effect = tokio::select! {
+            event = keys.recv() => match event {
+                Some(Event::Key(key)) if key.kind == KeyEventKind::Press => screen.press(key),
+                Some(_) => Effect::Nothing,
+                None => return Ok(()),
+            },
+            Some(update) = requests.next() => {
+                if let Update::Overview { tag, .. } | Update::Same { tag } = &update {
+                    requests.push(follow(client, tag.clone()).boxed_local());
+                }
+                if let Update::Lost(_) = &update {
+                    requests.push(async { sleep(PAUSE).await; follow(client, String::new()).await }.boxed_local());
+                }
+                screen.apply(update)
+            }
+            at = tick.tick() => {
+                now = WallMillis(began.0 + u64::try_from((at - first_tick).as_millis()).unwrap_or(0));
+                Effect::Nothing
+            }
+        };
+        match effect {
+            Effect::Nothing => {}
+            Effect::Quit => return Ok(()),
+            Effect::FetchDetail(name) => requests.push(fetch_detail(client, name).boxed_local()),
+            Effect::Preview(action) => requests.push(preview(client, action).boxed_local()),
+            Effect::Perform(action) => requests.push(perform(client, action).boxed_local()),
+        }
+    }
+}
+
+/// Reads key and resize events in a thread that lasts until the process exits.
+fn terminal_events() -> mpsc::Receiver<Event> {
+    let (to, from) = mpsc::channel(16);
+    std::thread::spawn(move || {
+        while let Ok(event) = event::read() {
+            if to.blocking_send(event).is_err() {
+                return;
+            }
+        }
+    });
+    from
+}
+
+/// Long-polls for an overview whose ETag differs from `tag`.
+async fn follow(client: &Client, tag: String) -> Update {
+    let headers = if tag.is_empty() { Vec::new() } else { vec![("if-none-match", tag.clone())] };
+    let path = format!("/v1/overview?within_ms={POLL_MS}");
+    match client.send(Call { headers, ..Call::new(Method::GET, path) }).await {
+        Ok(answer) if answer.status == 304 => Update::Same { tag },
+        Ok(answer) => {
+            let tag = answer.header("etag").unwrap_or_default().to_owned();
+            match crate::cli::client::value::<Overview>(answer) {
+                Ok(overview) => Update::Overview { tag, overview: Box::new(overview) },
+                Err(failed) => Update::Lost(failed.message),
+            }
+        }
+        Err(failed) => Update::Lost(failed.message),
+    }
+}
+
+async fn fetch_detail(client: &Client, name: PackageName) -> Update {
+    let view = client.get::<PackageView>(&format!("/v1/packages/{name}/view")).await;
+    let past = client.get::<Vec<Incident>>(&format!("/v1/incidents?package={name}&last_ms={PAST_MS}")).await;
+    match view {
+        Ok(view) => Update::Package(Detail { view, past: past.unwrap_or_default() }),
+        Err(failed) => Update::Message(failed.message),
+    }
+}
+
+async fn preview(client: &Client, action: Action) -> Update {
+    let forecast = client.get::<Forecast>(&format!("/v1/plan?{}", action.query())).await;
+    Update::Previewed { action, forecast: forecast.map_err(|failed| failed.message) }
+}
+
+async fn perform(client: &Client, action: Action) -> Update {
+    let done = client.call::<_, serde_json::Value>("POST", &action.path(), &action.body()).await;
+    Update::Message(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", action.title())))
+}
+
+/// The elapsed time in short form, such as `5 min`.
+fn since(now: WallMillis, at: WallMillis) -> String {
+    let seconds = now.0.saturating_sub(at.0) / 1000;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h", seconds / 3600),
+        _ => format!("{} d", seconds / 86_400),
+    }
+}

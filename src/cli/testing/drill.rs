@@ -1,0 +1,234 @@
+//! `pkgctl drill`: tests a switchover, which briefly interrupts the package, and measures the downtime from the client.
+
+use std::fs::File;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use futures::FutureExt;
+use futures::future::select_all;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::prober::Prober;
+use crate::api::types::{Asker, Examined, Moving, PackageDetail};
+use crate::cli::administration::standalone;
+use crate::cli::client::Client;
+use crate::cli::confirm::Typed;
+use crate::cli::everyday::switch;
+use crate::cli::exit::Failed;
+use crate::cli::new_file;
+use crate::cli::print::{Out, when};
+use crate::engine::forecast::Forecast;
+use crate::engine::incident::{Incident, IncidentKind};
+use crate::engine::view::StateWord;
+use crate::package::{Millis, NodeName, PackageName};
+
+/// `pkgctl drill`.
+#[derive(Debug, Parser)]
+pub struct DrillArgs {
+    /// The package to move and move back; each move briefly interrupts its service
+    pub package: PackageName,
+    /// The target node [default: the standby that `pkgctl move` would choose]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<NodeName>,
+    /// The maximum acceptable downtime of each move; the drill exits with 1 if it is exceeded
+    #[arg(long, value_name = "TIME", default_value = "2s")]
+    pub target: Millis,
+    /// Measure downtime by opening a TCP connection from this machine to this address every 10 ms [default: the first
+    /// non-loopback address in the package's health checks; if there is none or it is unreachable, the times that the
+    /// cluster recorded are used]
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub probe: Option<SocketAddr>,
+    /// Also write the report to this file, which must not exist
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
+    /// Run the drill even if the package or a dependent package is not expected to run after either move
+    #[arg(long)]
+    pub force: bool,
+    #[command(flatten)]
+    pub typed: Typed,
+}
+
+/// How far back the history is searched for the drill's incidents.
+const LOOK_BACK_MS: u64 = 60 * 60 * 1000;
+
+/// Moves the package to a standby and back, and reports the downtime.
+pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), Failed> {
+    let name = &verb.package;
+    let detail: PackageDetail = client.get(&format!("/v1/packages/{name}")).await?;
+    let home = detail.view.owner.clone().filter(|_| detail.view.state == StateWord::Running);
+    let home = home.ok_or_else(|| {
+        Failed::rejected(format!(
+            "cannot run a drill: package '{name}' is {}, and must be running; nothing was changed",
+            detail.view.headline()
+        ))
+    })?;
+    let at = verb.to.as_ref().map(|to| format!("&node={to}")).unwrap_or_default();
+    let force = if verb.force { "&force=true" } else { "" };
+    let forecast: Forecast = client.get(&format!("/v1/plan?move={name}{at}{force}")).await?;
+    if !verb.force {
+        check_way_back(client, &detail, &home).await?;
+    }
+    for one in &forecast.packages {
+        let to = one.to.as_ref().map_or("nowhere", NodeName::as_str);
+        out.say(&format!(
+            "{} will move from {home} to {to} and back; each move briefly interrupts its service",
+            one.package
+        ));
+    }
+    standalone::typed(out, &verb.typed, "package", name.as_str(), "To start the drill")?;
+    let Asker { who, now, .. } = client.get("/v1/whoami").await?;
+    let prober = match verb.probe.or_else(|| checked_address(&detail)) {
+        None => None,
+        Some(address) => Prober::begin(address).await.map(|prober| (address, prober)),
+    };
+    if let (Some(address), None) = (verb.probe, &prober) {
+        return Err(Failed::rejected(format!(
+            "cannot reach the probe address {address} from this machine; nothing was changed"
+        )));
+    }
+    let mut report = verb.report.as_deref().map(ReportFile::create).transpose()?;
+    let title = format!("Switchover drill of package '{name}', run by {who}");
+    let there = match there_and_back(client, out, verb, &home).await {
+        Ok(there) => there,
+        Err(failed) => {
+            let text = format!("{title}\n  {}  FAILED: {}", when(Some(now)), failed.message);
+            return report.as_mut().map_or(Ok(()), |report| report.write(&text)).and(Err(failed));
+        }
+    };
+    let (probe, seen) = match prober {
+        None => (None, None),
+        Some((address, prober)) => (Some(address), Some(Millis::from(prober.end().await))),
+    };
+    let past: Vec<Incident> = client.get(&format!("/v1/incidents?package={name}&last_ms={LOOK_BACK_MS}")).await?;
+    let moves: Vec<Incident> =
+        past.into_iter().filter(|one| one.kind == IncidentKind::Move && one.id >= there.index).collect();
+    // These times combine two nodes' clocks, so the probe's measurement takes precedence.
+    let own: Option<Vec<Millis>> = moves.iter().map(|one| one.away).collect();
+    let own = own.filter(|away| away.len() > 1).and_then(|away| away.into_iter().max());
+    let longest = seen.or(own).ok_or_else(|| {
+        Failed::outcome(format!(
+            "package '{name}' moved and moved back, but its downtime was not measured; specify --probe ADDRESS:PORT, \
+             and see `pkgctl history {name}`"
+        ))
+    })?;
+    let good = longest <= verb.target;
+    let text = format!("{title}\n{}", text(&moves, probe, longest, verb.target));
+    out.say(&text);
+    let found = serde_json::json!({
+        "package": name, "by": who, "at": now, "home": home, "moves": moves, "probe": probe, "outage": seen,
+        "longest": longest, "target": verb.target, "good": good,
+    });
+    let written = report.as_mut().map_or(Ok(()), |report| report.write(&text));
+    written.map_err(|failed| failed.with_found(&found))?;
+    if good {
+        out.value(&found);
+        Ok(())
+    } else {
+        let text = format!("the longest outage was {longest}, which exceeds the target of {}", verb.target);
+        Err(Failed::outcome(text).with_found(&found))
+    }
+}
+
+/// Refuses a drill after which the package could not move back to `home`.
+async fn check_way_back(client: &Client, detail: &PackageDetail, home: &NodeName) -> Result<(), Failed> {
+    let name = &detail.view.name;
+    let excluded = detail.view.nodes.iter().find(|node| node.name == *home && !node.eligible);
+    let nodes: Vec<Examined> =
+        client.call("POST", &format!("/v1/packages/{name}/check"), &serde_json::json!({})).await?;
+    let mut findings = nodes.iter().filter(|node| node.node == *home).flat_map(|node| &node.findings);
+    let unmet = findings.find(|one| one.prevents_start).map(|one| format!("cannot start it: {}", one.with_remedy()));
+    let Some(why) = excluded.map(|node| node.why.clone()).or(unmet) else { return Ok(()) };
+    Err(Failed::rejected(format!(
+        "cannot run a drill: package '{name}' could not move back afterwards, because {home} {why}; use --force to \
+         try anyway; nothing was changed"
+    )))
+}
+
+/// Performs both moves and returns the first. The package is moved back even after a failure or a first signal.
+async fn there_and_back(client: &Client, out: &Out, verb: &DrillArgs, home: &NodeName) -> Result<Moving, Failed> {
+    let name = &verb.package;
+    let by_hand = format!(
+        "`pkgctl status {name}` shows where the package runs, and `pkgctl move {name} --to {home}` moves it back"
+    );
+    let signal_error =
+        |e: std::io::Error| Failed::usage(format!("cannot install signal handlers: {e}; nothing was changed"));
+    let mut signals = Vec::new();
+    for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
+        signals.push(signal(kind).map_err(signal_error)?);
+    }
+    let round_trip = async {
+        let there = switch::moved(client, out, name, verb.to.clone(), verb.force).await;
+        let back = switch::moved(client, out, name, Some(home.clone()), verb.force).await;
+        let back = back.map_err(|failed| failed.after("the package moved, but did not move back"));
+        there.and_then(|there| back.map(|_| there)).map_err(|failed| failed.and(&by_hand))
+    };
+    tokio::pin!(round_trip);
+    let mut is_interrupted = false;
+    loop {
+        let interrupt = select_all(signals.iter_mut().map(|signal| signal.recv().boxed()));
+        tokio::select! {
+            both = &mut round_trip => return both,
+            _ = interrupt => {}
+        }
+        if is_interrupted {
+            return Err(Failed::waiting(format!("drill aborted: {by_hand}")));
+        }
+        is_interrupted = true;
+        out.progress("(moving the package back first; interrupt again to abort)");
+    }
+}
+
+/// The report file, which is created before the package is moved.
+struct ReportFile<'a> {
+    path: &'a Path,
+    file: File,
+}
+
+impl<'a> ReportFile<'a> {
+    fn create(path: &'a Path) -> Result<Self, Failed> {
+        let file = new_file::create(path, new_file::PRIVATE).map_err(|e| {
+            Failed::usage(format!("cannot write the report to {}: {e}; nothing was changed", path.display()))
+        })?;
+        Ok(Self { path, file })
+    }
+
+    fn write(&mut self, text: &str) -> Result<(), Failed> {
+        let written = writeln!(self.file, "{text}").and_then(|()| self.file.sync_all());
+        written.map_err(|e| Failed::outcome(format!("cannot write the report to {}: {e}", self.path.display())))
+    }
+}
+
+fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: Millis) -> String {
+    let mut lines = Vec::new();
+    for one in moves {
+        let from = one.from.as_ref().map_or("-", NodeName::as_str);
+        let to = one.to.as_ref().map_or("-", NodeName::as_str);
+        lines.push(format!("  {}  {from} to {to}: down for {}", when(Some(one.since)), one.away.unwrap_or_default()));
+        for phase in &one.phases {
+            let of = phase.resource.as_ref().map(|resource| format!("{resource} ")).unwrap_or_default();
+            lines.push(format!("    {of}{}: took {}, began at +{}", phase.what.word(), phase.took, phase.began));
+        }
+    }
+    lines.push(match probe {
+        Some(address) => format!(
+            "  {address}, probed from this machine every 10 ms, was down for at most {longest}; this value decides \
+             the result. The times above run from the first stop to the last health check"
+        ),
+        None => {
+            "  measured by the cluster's own clocks; use --probe ADDRESS:PORT to measure from this machine".to_owned()
+        }
+    });
+    let verdict = if longest <= target { "within" } else { "NOT within" };
+    lines.push(format!("  longest outage {longest}: {verdict} the target of {target}"));
+    lines.join("\n")
+}
+
+/// The first address in the package's health checks. Loopback addresses are skipped, because here they would reach
+/// another program.
+fn checked_address(detail: &PackageDetail) -> Option<SocketAddr> {
+    let mut asked =
+        detail.definition.resources.iter().filter_map(|resource| resource.check.as_ref()?.question.address());
+    asked.find(|address| !address.ip().is_loopback())
+}
