@@ -3,7 +3,6 @@
 //! The kernel walks the list of an interface's bound packet sockets for every packet that it receives, so a socket per address
 //! would slow down all traffic.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -40,11 +39,11 @@ impl AsFd for ArpWatch {
 impl ArpWatch {
     /// Opens a socket that watches no address yet. Needs CAP_NET_RAW.
     pub(crate) fn open() -> io::Result<Self> {
-        tap::packet_socket(ANY_INTERFACE, arp::ETHERTYPE, Some(&filter(&BTreeSet::new()))).map(Self)
+        tap::packet_socket(ANY_INTERFACE, arp::ETHERTYPE, Some(&filter(&[]))).map(Self)
     }
 
     /// Receives at least the claims for these addresses from now on.
-    pub(crate) fn select(&self, addresses: &BTreeSet<Ipv4Addr>) -> io::Result<()> {
+    pub(crate) fn select(&self, addresses: &[Ipv4Addr]) -> io::Result<()> {
         self.0.attach_filter(&filter(addresses))
     }
 
@@ -63,7 +62,7 @@ impl ArpWatch {
     }
 }
 
-fn filter(addresses: &BTreeSet<Ipv4Addr>) -> Vec<SockFilter> {
+fn filter(addresses: &[Ipv4Addr]) -> Vec<SockFilter> {
     let [reject, accept] = [0, u32::MAX].map(|bytes| SockFilter::new(RETURN, 0, 0, bytes));
     // A jump in classic BPF skips at most 255 instructions.
     let Ok(count) = u8::try_from(addresses.len()) else { return vec![accept] };

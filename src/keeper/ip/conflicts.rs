@@ -3,7 +3,7 @@
 //!
 //! A claim is reported only after a later renewal. Without one, this node may be the former owner and the claimant the rightful one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -28,16 +28,17 @@ const CONFLICT_NOTES_EVERY: Duration = Duration::from_secs(10);
 pub(super) struct ConflictWatch {
     /// Opened for the first address, so that a node without announced addresses needs no CAP_NET_RAW.
     pub socket: Option<ArpWatch>,
-    addresses: BTreeSet<Ipv4Addr>,
+    /// In the order of their resources, so that each loop iteration can compare them without building a set.
+    addresses: Vec<Ipv4Addr>,
 }
 
 impl ConflictWatch {
     /// After an error, the next change of the addresses tries again.
-    fn watch(&mut self, addresses: BTreeSet<Ipv4Addr>) -> io::Result<()> {
-        if addresses == self.addresses {
+    fn watch(&mut self, addresses: impl Iterator<Item = Ipv4Addr> + Clone) -> io::Result<()> {
+        if addresses.clone().eq(self.addresses.iter().copied()) {
             return Ok(());
         }
-        self.addresses = addresses;
+        self.addresses = addresses.collect();
         let socket = self.socket.take().map_or_else(ArpWatch::open, Ok)?;
         self.socket.insert(socket).select(&self.addresses)
     }
@@ -85,7 +86,7 @@ impl Worker {
             IpAddr::V4(ip) if held.tap.is_some() => Some(ip),
             IpAddr::V4(_) | IpAddr::V6(_) => None,
         };
-        if let Err(e) = self.conflicts.watch(self.held.values().filter_map(watched).collect()) {
+        if let Err(e) = self.conflicts.watch(self.held.values().filter_map(watched)) {
             self.note(None, format!("cannot watch for address conflicts: {e}; the addresses stay up"));
         }
         let mut claims = self.conflicts.socket.as_ref().map(|socket| socket.claims(PACKETS_MAX)).unwrap_or_default();

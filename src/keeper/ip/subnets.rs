@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use nix::errno::Errno;
 
 use super::worker::{Phase, Worker};
-use crate::host::netlink::route::Address;
+use crate::host::netlink::route::{Address, host_prefix};
 use crate::host::netlink::subnet::{Subnet, SubnetRoute};
 use crate::keeper_protocol::Place;
 
@@ -42,8 +42,8 @@ impl Worker {
         }
         // A longer prefix wins regardless of metric, so the node would use a floating source address for part of its
         // own network.
-        let ours: BTreeSet<IpAddr> = self.held.values().map(|held| held.ip.address).collect();
-        let own: Vec<&Address> = all.iter().filter(|address| !ours.contains(&address.ip)).collect();
+        let is_held = |address: &Address| self.held.values().any(|held| held.ip.address == address.ip);
+        let own: Vec<&Address> = all.iter().filter(|it| it.prefix < host_prefix(it.ip) && !is_held(it)).collect();
         sources.retain(|(index, subnet), _| !own.iter().any(|a| a.index == *index && subnet.is_inside(a)));
         let route = |((index, to), ips): (&(u32, Subnet), &Vec<IpAddr>)| {
             let present = self.routes.iter().find(|route| (route.index, route.to) == (*index, *to));

@@ -94,9 +94,7 @@ impl Shape {
             hook(batch, *index, name);
         }
         batch.seam();
-        let mut changed: Vec<&IpAddr> = self.states().symmetric_difference(&old.states()).map(|(ip, ..)| *ip).collect();
-        changed.dedup();
-        for part in changed.chunks(ADDRESSES_PER_PART) {
+        for part in self.changed_addresses(old).chunks(ADDRESSES_PER_PART) {
             for set in &ADDRESS_SETS {
                 let keys = |shape: &Shape, other: &Shape| -> Vec<Vec<u8>> {
                     let key =
@@ -110,9 +108,25 @@ impl Shape {
         }
     }
 
-    /// Each address, whether it is open, and its interface name. These determine its set elements.
-    fn states(&self) -> BTreeSet<(&IpAddr, bool, &str)> {
-        self.addresses.iter().map(|(ip, seat)| (ip, seat.path == Path::Leased, self.device_name(*seat))).collect()
+    /// The addresses whose set elements may differ, in order. One pass over both maps finds them.
+    fn changed_addresses<'s>(&'s self, old: &'s Shape) -> Vec<&'s IpAddr> {
+        let has_same_devices = self.devices == old.devices;
+        let is_same = |was: Seat, seat: Seat| {
+            (has_same_devices && was == seat)
+                || (was.path == seat.path && old.device_name(was) == self.device_name(seat))
+        };
+        let mut before = old.addresses.iter().peekable();
+        let mut changed = Vec::new();
+        for (ip, seat) in &self.addresses {
+            while let Some((removed, _)) = before.next_if(|(other, _)| *other < ip) {
+                changed.push(removed);
+            }
+            if before.next_if(|(other, _)| *other == ip).is_none_or(|(_, was)| !is_same(*was, *seat)) {
+                changed.push(ip);
+            }
+        }
+        changed.extend(before.map(|(removed, _)| removed));
+        changed
     }
 
     fn device_name(&self, seat: Seat) -> &str {
@@ -221,4 +235,23 @@ fn add_rule(batch: &mut Batch, family: Family, chain: &str, expressions: Vec<Exp
     ];
     let rule = NfTablesMessage::NewRule(RuleMessage { attributes });
     batch.push("add a rule", family, NLM_F_CREATE | NLM_F_APPEND, rule);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn added_removed_opened_and_renamed_addresses_have_changed() {
+        let ip = |last: u8| IpAddr::from([10, 0, 0, last]);
+        let shape = |name: &str, addresses: &[(u8, Path)]| Shape {
+            devices: [(2, name.to_owned())].into(),
+            addresses: addresses.iter().map(|&(last, path)| (ip(last), Seat { device: 2, path })).collect(),
+        };
+        let old = shape("eth0", &[(1, Path::Leased), (2, Path::Leased), (4, Path::Shut), (5, Path::Shut)]);
+        let next = [(2, Path::Leased), (3, Path::Shut), (4, Path::Leased)];
+        assert_eq!(shape("eth0", &next).changed_addresses(&old), [1, 3, 4, 5].map(ip).each_ref());
+        assert_eq!(shape("lan0", &next).changed_addresses(&old), [1, 2, 3, 4, 5].map(ip).each_ref());
+        assert!(old.changed_addresses(&old).is_empty());
+    }
 }
