@@ -5,12 +5,14 @@
 //!
 //! - [`socket`]: requests with an acknowledgement, dumps, subscriptions, batches.
 //! - [`route`]: links and addresses. [`subnet`]: their subnet routes.
+//! - `address_cache`: the list of addresses, kept current by events.
 //! - `source`: the routing table and rules that select a floating source address.
 //! - [`secondaries`]: keeps secondary addresses when a primary is removed.
 //! - [`watch`]: change notifications.
 //! - [`nft`]: the rules and elements of the address guard.
 //! - [`sock_diag`]: destroys the sockets of an address.
 
+pub(crate) mod address_cache;
 pub mod nft;
 pub mod route;
 pub mod secondaries;

@@ -97,6 +97,12 @@ pub struct Address {
 }
 
 impl Address {
+    /// Whether this is one of the node's own addresses in a subnet.
+    pub(crate) fn is_own_in(&self, subnet: IpNet) -> bool {
+        // Kernels before 5.18 do not mark floating addresses, but those never have a subnet.
+        self.prefix < host_prefix(self.ip) && subnet.contains(&self.ip)
+    }
+
     /// Whether `ip` is in this address's subnet.
     pub fn covers(&self, ip: IpAddr) -> bool {
         fn same<const N: usize>(a: [u8; N], b: [u8; N], prefix: u8) -> bool {
@@ -138,6 +144,23 @@ impl Route {
         Ok(self.links()?.into_iter().find(|link| link.name == name))
     }
 
+    /// The current state of one link, or `None` if it cannot be read.
+    pub(crate) fn link_at(&mut self, index: u32) -> Option<Link> {
+        let mut message = LinkMessage::default();
+        message.header.index = index;
+        link_of(&self.socket.get("read a link", RouteNetlinkMessage::GetLink(message)).ok()??)
+    }
+
+    /// False for an IPv4 address, or if the kernel confirms that the IPv6 address is absent. `scope` is the index of
+    /// the link to search, or 0 for all links.
+    pub(crate) fn may_have_ipv6(&mut self, ip: IpAddr, scope: u32) -> bool {
+        if ip.is_ipv4() {
+            return false;
+        }
+        let request = RouteNetlinkMessage::GetAddress(address_message(ip, 0, scope));
+        !self.socket.get("find an address", request).is_err_and(|e| e.refusal() == Some(Errno::EADDRNOTAVAIL))
+    }
+
     /// The link for a new address in a subnet: the best of [`Route::links_on`].
     pub(crate) fn link_on(&mut self, subnet: IpNet) -> Result<Option<Link>, NetlinkError> {
         Ok(self.links_on(subnet)?.into_iter().min_by_key(Link::rank))
@@ -146,8 +169,7 @@ impl Route {
     /// The links that have one of the node's own addresses in a subnet.
     pub(crate) fn links_on(&mut self, subnet: IpNet) -> Result<Vec<Link>, NetlinkError> {
         let mut own = self.addresses()?;
-        // Kernels before 5.18 do not mark floating addresses, but those never have a subnet.
-        own.retain(|address| address.prefix < host_prefix(address.ip) && subnet.contains(&address.ip));
+        own.retain(|address| address.is_own_in(subnet));
         let has_one = |link: &Link| !link.loopback && own.iter().any(|address| address.index == link.index);
         Ok(self.links()?.into_iter().filter(has_one).collect())
     }

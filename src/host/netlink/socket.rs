@@ -232,6 +232,16 @@ impl Socket {
         }
     }
 
+    /// Requests one object. Returns `None` if the reply cannot be parsed.
+    pub(super) fn get<I>(&mut self, what: &str, message: I) -> Result<Option<I>, NetlinkError>
+    where
+        I: NetlinkSerializable + NetlinkDeserializable + Into<NetlinkPayload<I>>,
+    {
+        let seq = self.submit(what, message, NLM_F_REQUEST | NLM_F_ACK)?;
+        let found = self.collect(what, seq, |message| message.value().into_iter().collect())?;
+        Ok(found.and_then(|mut found| found.pop()))
+    }
+
     /// Runs a dump request, skipping messages that cannot be parsed.
     ///
     /// # Errors

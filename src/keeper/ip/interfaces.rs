@@ -101,6 +101,11 @@ impl Interfaces {
         self.all.get(&index)
     }
 
+    /// Whether any interface has this one as its master.
+    pub fn has_ports(&self, index: u32) -> bool {
+        self.iter().any(|link| link.master.as_ref().is_some_and(|master| master.index == index))
+    }
+
     /// The routing table of the interface's VRF; `None` for the main table.
     pub fn table_of(&self, index: u32) -> Option<u32> {
         let master = self.at(index)?.master.as_ref()?;

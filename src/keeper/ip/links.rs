@@ -179,7 +179,8 @@ impl Worker {
 
     /// Reconciles the held addresses and their routes with the kernel's state.
     pub fn reconcile(&mut self) {
-        let (links, addresses) = match (self.route.links(), self.route.addresses()) {
+        self.addresses.invalidate();
+        let (links, addresses) = match (self.route.links(), self.addresses.list(&mut self.route)) {
             (Ok(links), Ok(addresses)) => (links, addresses),
             (Err(e), _) | (_, Err(e)) => {
                 self.postpone_restores();

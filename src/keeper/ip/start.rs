@@ -66,6 +66,13 @@ impl Worker {
     /// Names this node's interface on the address's subnet, if the definition names no device.
     fn with_device(&mut self, ip: IpResource) -> Result<IpResource, String> {
         let Some(subnet) = ip.interface_subnet() else { return Ok(ip) };
+        let all = self.addresses.list(&mut self.route).unwrap_or_default();
+        let own = all.iter().filter(|address| address.is_own_in(subnet));
+        let links = own.filter_map(|address| self.route.link_at(address.index));
+        if let Some(link) = links.filter(|link| !link.loopback).min_by_key(Link::rank) {
+            return Ok(IpResource { device: link.name, ..ip });
+        }
+        // Only a new listing justifies a refusal.
         match self.route.link_on(subnet) {
             Ok(Some(link)) => Ok(IpResource { device: link.name, ..ip }),
             Ok(None) => {
@@ -166,6 +173,11 @@ impl Worker {
     /// Returns the interface and whether it is connected. A disconnected interface still gets the address: placement is
     /// the planner's decision, and the package's other resources may be reachable.
     fn usable_link(&mut self, device: &str) -> Result<(Link, bool), String> {
+        let standalone = self.interfaces.named(device).filter(|link| !self.interfaces.has_ports(link.index));
+        let current = standalone.and_then(|link| self.route.link_at(link.index));
+        if let Some(link) = current.filter(|link| link.name == device && is_usable_alone(link)) {
+            return Ok((link, true));
+        }
         let links = self.route.links().map_err(|e| format!("cannot list interfaces: {e}; nothing was started"))?;
         // Do not update `self.interfaces`, or pending link events would no longer look like changes.
         let links = Interfaces::of(links);
@@ -189,8 +201,15 @@ impl Worker {
     /// Fails if a local interface already has the address, where it would outlive the lease unguarded. Probes cannot
     /// detect this, because they ignore local interfaces. Otherwise returns all local addresses.
     fn check_absent(&mut self, ip: &IpResource, index: u32) -> Result<Vec<Address>, String> {
-        let all = self.route.addresses().map_err(|e| format!("cannot list addresses: {e}; nothing was started"))?;
+        let failed = |e| format!("cannot list addresses: {e}; nothing was started");
         let collides = |address: &&Address| address.ip == ip.address && (address.index == index || !ip.is_link_local());
+        let scope = if ip.is_link_local() { index } else { 0 };
+        let mut all = self.addresses.list(&mut self.route).map_err(failed)?;
+        // Only a new listing justifies a refusal.
+        if all.iter().any(|address| collides(&address)) || self.route.may_have_ipv6(ip.address, scope) {
+            self.addresses.invalidate();
+            all = self.addresses.list(&mut self.route).map_err(failed)?;
+        }
         let Some(found) = all.iter().find(collides) else { return Ok(all) };
         let links = self.route.links().unwrap_or_default();
         let name = links.iter().find(|link| link.index == found.index).map_or("an interface", |link| &link.name);
@@ -288,6 +307,11 @@ impl Worker {
             Err(left) => format!("{why}. Cleanup also failed: {left}"),
         }
     }
+}
+
+/// Whether a link without ports is usable, whatever the state of the other links.
+fn is_usable_alone(link: &Link) -> bool {
+    matches!(link.kind.as_str(), "" | "veth") && link.is_lit() && !link.loopback && link.master.is_none()
 }
 
 fn not_ours(address: &str, device: &str) -> String {

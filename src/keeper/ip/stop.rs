@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::AddressAction;
 use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{Path, Seat};
-use crate::host::netlink::route::host_prefix;
+use crate::host::netlink::route::{Address, host_prefix};
 use crate::keeper_protocol::Place;
 
 /// How long a stop waits for connections to be closed. The address stays reachable meanwhile, subject to the lease.
@@ -179,18 +179,28 @@ impl Worker {
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let ip = held.ip.address;
         let index = held.link.index;
+        let scope = held.scope();
         let is_link_local = held.ip.is_link_local();
-        let Ok(all) = self.route.addresses() else {
+        let is_instance = |address: &&Address| address.ip == ip && (address.index == index || !is_link_local);
+        let Ok(all) = self.addresses.list(&mut self.route) else {
             return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
         };
         self.delete_listed_routes(place);
         self.sync_subnet_routes(&all, Some(place), false);
-        all.iter().filter(|address| address.ip == ip && (address.index == index || !is_link_local)).try_for_each(
-            |address| {
-                let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
-                self.route.delete_alone(address, &all, device).map_err(|e| e.to_string())
-            },
-        )
+        self.delete_matching(&all, is_instance)?;
+        if self.route.may_have_ipv6(ip, scope) {
+            let all = self.route.addresses().map_err(|e| e.to_string())?;
+            self.delete_matching(&all, is_instance)?;
+        }
+        Ok(())
+    }
+
+    fn delete_matching(&mut self, all: &[Address], matches: impl Fn(&&Address) -> bool) -> Result<(), String> {
+        for address in all.iter().filter(matches) {
+            let device = self.interfaces.at(address.index).map_or("", |link| &link.name);
+            self.route.delete_alone(address, all, device).map_err(|e| e.to_string())?;
+        }
+        Ok(())
     }
 
     /// Blocks all traffic of an address.

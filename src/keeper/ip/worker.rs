@@ -29,6 +29,7 @@ use super::sources::Sources;
 use super::{AddressAction, Clock, IpError, IpEvent, Order, Setup};
 use crate::engine::HolderTime;
 use crate::host::netlink::NetlinkError;
+use crate::host::netlink::address_cache::AddressCache;
 use crate::host::netlink::nft::{BatchError, Nft, RulesetWatch, Shape};
 use crate::host::netlink::route::{Link, Route};
 use crate::host::netlink::subnet::SubnetRoute;
@@ -59,6 +60,7 @@ pub(super) struct Inboxes {
 pub(super) struct Worker {
     pub clock: Clock,
     pub route: Route,
+    pub addresses: AddressCache,
     pub nft: Nft,
     pub renewer: Caller,
     pub record: Record,
@@ -181,6 +183,7 @@ impl Worker {
         Ok(Self {
             clock: setup.clock.clone(),
             route,
+            addresses: AddressCache::open()?,
             links,
             interfaces,
             routes: BTreeSet::new(),
@@ -351,7 +354,12 @@ impl Worker {
 
     fn check_links(&mut self) {
         match self.links.changes() {
-            Ok(changes) => self.links_changed(changes),
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => {
+                // Otherwise the cache's events would use kernel memory until the next start or stop.
+                self.addresses.read_events(&self.route);
+                self.links_changed(changes);
+            }
             Err(e) => self.note(None, watch_failed(&e)),
         }
     }

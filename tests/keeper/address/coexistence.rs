@@ -2,14 +2,15 @@
 //! their routes.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::process::Command;
 
 use pkgctl::host::netlink::route::Route;
 use pkgctl::host::netlink::subnet::{Subnet, SubnetRoute};
-use pkgctl::keeper::protocol::FromKeeper;
+use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome};
 
 use super::{ask, has, on_device, start, stop};
 use crate::bench::{Bench, MEDIUM_TTL};
-use crate::scene::{DEVICE, add_address, delete_address, scene, set_up, until};
+use crate::scene::{DEVICE, add_address, add_address_to, delete_address, scene, set_up, until};
 
 const OWN: [(&str, u8); 2] = [("10.0.0.1", 24), ("fd00::1", 64)];
 const ONE: [(&str, u8); 2] = [("10.0.0.100", 24), ("fd00::100", 64)];
@@ -199,5 +200,39 @@ fn a_copy_of_an_address_does_not_outlast_it() {
         stop(&mut b, &place);
         assert!(!has(ONE[0].0), "it would answer with no lease and no guard");
         assert!(has(OWN[0].0));
+    });
+}
+
+#[test]
+fn an_address_that_is_added_and_deleted_between_starts_is_noticed() {
+    scene(|_| {
+        let mut b = Bench::leased_for(MEDIUM_TTL);
+        start(&mut b, "one", on_device(ONE[0].0, ONE[0].1));
+        for (name, (address, prefix)) in ["four", "six"].into_iter().zip(TWO) {
+            add_address(ip(address), prefix);
+            let refused = b.agent.ask(Op::StartIp { place: b.place(name, 100), ip: on_device(address, prefix) });
+            assert!(matches!(&refused, OperationOutcome::Failed { why } if why.contains("did not add")), "{refused:?}");
+            delete_address(ip(address), prefix);
+            start(&mut b, name, on_device(address, prefix));
+        }
+    });
+}
+
+#[test]
+fn a_copy_on_an_interface_that_is_down_is_deleted_and_prevents_a_start() {
+    scene(|_| {
+        let mut b = Bench::leased_for(MEDIUM_TTL);
+        let added = Command::new("ip").args(["link", "add", "down0", "type", "veth", "peer", "name", "down1"]).status();
+        assert!(added.unwrap().success());
+        for (name, (address, prefix)) in ["four", "six"].into_iter().zip(ONE) {
+            let place = start(&mut b, name, on_device(address, prefix));
+            // The kernel may send no event for such an IPv6 address.
+            add_address_to("down0", ip(address), prefix);
+            stop(&mut b, &place);
+            assert!(!has(address));
+            add_address_to("down0", ip(address), prefix);
+            let refused = b.agent.ask(Op::StartIp { place, ip: on_device(address, prefix) });
+            assert!(matches!(&refused, OperationOutcome::Failed { why } if why.contains("down0")), "{refused:?}");
+        }
     });
 }
