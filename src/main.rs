@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use pkgctl::cli::args::{NodeArgs, VerbArgs};
+use pkgctl::cli::args::{Args, NodeArgs, VerbArgs};
 use pkgctl::host::process::name_thread;
 use pkgctl::{cli, host, keeper, lab, replica, service};
 
@@ -65,10 +65,10 @@ fn main() -> ExitCode {
         name_thread(&format!("pkgctl-{name}"));
         return run(rest);
     }
-    let args = match cli::parse_or_run(cli::alias::spelled_out(std::env::args_os())) {
-        Ok(args) => args,
-        Err(code) => return code,
-    };
+    cli::run_command_line(cli::alias::spelled_out(std::env::args_os()), dispatch)
+}
+
+fn dispatch(args: &Args) -> ExitCode {
     name_thread(match &args.verb {
         VerbArgs::Agent(_) => "pkgctl-agent",
         VerbArgs::Serve(_) => "pkgctl-serve",
@@ -76,16 +76,15 @@ fn main() -> ExitCode {
         _ => "pkgctl",
     });
     match &args.verb {
-        VerbArgs::Agent(verb) => service::run(&args, verb),
-        VerbArgs::Serve(verb) => service::home::run(&args, verb),
-        VerbArgs::Witness(verb) => service::home::witness(&args, verb),
-        VerbArgs::FirstBoot(verb) => service::home::first_boot(&args, verb),
-        VerbArgs::Node(NodeArgs::Start) => service::home::start(&args),
-        VerbArgs::Node(NodeArgs::Stop) => service::home::stop(&args),
-        VerbArgs::Setup(verb) => service::setup::run(&args, verb),
-        VerbArgs::Import(verb) => cli::run_alone(&args, |out| cli::import::import(out, verb)),
-        VerbArgs::Completions(verb) => cli::run_alone(&args, |_| cli::manual::completions(verb)),
+        VerbArgs::Agent(verb) => service::run(args, verb),
+        VerbArgs::Serve(verb) => service::home::run(args, verb),
+        VerbArgs::Witness(verb) => service::home::witness(args, verb),
+        VerbArgs::FirstBoot(verb) => service::home::first_boot(args, verb),
+        VerbArgs::Node(NodeArgs::Start) => service::home::start(args),
+        VerbArgs::Node(NodeArgs::Stop) => service::home::stop(args),
+        VerbArgs::Setup(verb) => service::setup::run(args, verb),
+        VerbArgs::Completions(verb) => cli::run_alone(args, |_| cli::manual::completions(verb)),
         VerbArgs::DemoWithOptions(verb) => lab::demo::run_with(verb, args.json),
-        _ => cli::run_verb(&args),
+        _ => cli::run_verb(args),
     }
 }

@@ -5,7 +5,7 @@
 
 use clap::Command;
 
-use super::file_commands;
+use super::grammar;
 
 /// Headings and their subcommands, everyday ones first.
 const GROUPS: &[(&str, &[&str])] = &[
@@ -22,7 +22,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 
 /// The command line with grouped help.
 pub(super) fn command() -> Command {
-    let command = file_commands::command();
+    let command = grammar::command();
     let header = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
     let width = command.get_subcommands().map(|subcommand| subcommand.get_name().len()).max().unwrap_or(0);
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn every_visible_subcommand_is_in_exactly_one_group() {
-        let all = file_commands::command();
+        let all = grammar::command();
         let mut visible: Vec<&str> =
             all.get_subcommands().filter(|s| !s.is_hide_set()).map(Command::get_name).collect();
         let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
@@ -59,7 +59,7 @@ mod tests {
         for flag in ["-h", "--help", "help"] {
             let help = command().try_get_matches_from(["pkgctl", flag]).unwrap_err().to_string();
             assert!(["Everyday operation:", "--json", "Exit codes"].iter().all(|part| help.contains(part)), "{help}");
-            for subcommand in file_commands::command().get_subcommands().filter(|s| !s.is_hide_set()) {
+            for subcommand in grammar::command().get_subcommands().filter(|s| !s.is_hide_set()) {
                 let about = subcommand.get_about().unwrap().to_string();
                 let lines: Vec<&str> = help.lines().filter(|line| line.ends_with(&about)).collect();
                 assert!(matches!(lines[..], [line] if line.len() <= 80), "{about}: {lines:?}");

@@ -1,6 +1,6 @@
 //! The command-line client: parses arguments, calls an agent's API and prints the result.
 //!
-//! Each subcommand's module defines its arguments, and [`args`] lists the subcommands.
+//! Each subcommand's module defines its arguments, [`args`] lists the subcommands, and `grammar` parses them.
 //! The subcommands are in folders that match the groups of `pkgctl --help`; the files beside them are shared.
 //! Output is text by default and JSON with `--json`. Exit codes are in [`exit`].
 
@@ -22,9 +22,9 @@ mod client;
 mod compat;
 mod confirm;
 mod effects;
-mod file_commands;
 mod follow;
 mod forced;
+mod grammar;
 mod help;
 mod new_file;
 mod profile;
@@ -34,68 +34,54 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
 use tokio::time::sleep;
 
 use self::administration::{cluster, fence, node, raft};
 use self::args::{Args, NodeArgs, Raft, VerbArgs};
 pub use self::compat::in_cli::*;
-use self::definitions::{apply, check, edit, init, show};
+use self::definitions::{apply, check, edit, init, new, offline, show};
 use self::everyday::{exec, logs, maintenance, reload, rollout, run, status, stop, switch};
 use self::exit::Failed;
-use self::file_commands::FileCommand;
+use self::grammar::{Command, CommandLine};
 use self::monitoring::{doctor, history, plan, top, ui};
 use self::print::Out;
 use self::testing::{drill, notify, tune};
 use crate::api::types::Status;
 pub use crate::table::print_table;
 
-/// Parses the command line. On an error, prints it (as JSON with `--json`) and returns the exit code. For help and for
-/// syntax errors without `--json`, clap exits the process.
-pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Args, ExitCode> {
+/// Parses and runs a command line, prints any failure, and returns the exit code. For help and for syntax errors
+/// without `--json`, clap exits the process.
+///
+/// `run` receives every subcommand except `new`, `import` and `check --offline`. It can pass those that call an agent
+/// to [`run_verb`].
+pub fn run_command_line(words: impl IntoIterator<Item = OsString>, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
+    match parse_or_report(words) {
+        Ok(line) => execute(line, run),
+        Err(code) => code,
+    }
+}
+
+fn parse_or_report(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, ExitCode> {
     let words: Vec<OsString> = words.into_iter().collect();
-    parse_with(&words, |_| {
-        let failed = Failed::usage("this command line requires `cli::parse_or_run`".to_owned());
-        Out::new(wants_json(&words)).failed(&failed);
-        failed.code()
-    })
-}
-
-/// Like [`parse`], but runs a command that [`Args`] cannot represent, such as `new`, and returns its exit code.
-pub fn parse_or_run(words: impl IntoIterator<Item = OsString>) -> Result<Args, ExitCode> {
-    parse_with(&words.into_iter().collect::<Vec<_>>(), FileCommand::run)
-}
-
-fn parse_with(words: &[OsString], run: impl FnOnce(&FileCommand) -> ExitCode) -> Result<Args, ExitCode> {
-    match read(words) {
-        Ok(Parsed::Verb(args)) => match check_local_only(&args) {
-            Ok(()) => Ok(*args),
-            Err(failed) => Err(report(&args, &failed)),
-        },
-        Ok(Parsed::Files(command)) => Err(run(&command)),
-        Err(error) if wants_json(words) && error.use_stderr() => {
-            let failed = usage_error(&error);
-            Out::new(true).failed(&failed);
-            Err(failed.code())
-        }
+    match CommandLine::parse(&words) {
+        Ok(line) => Ok(line),
+        Err(error) if wants_json(&words) && error.use_stderr() => Err(fail(true, &usage_error(&error))),
         Err(error) => error.exit(),
     }
 }
 
-enum Parsed {
-    Verb(Box<Args>),
-    Files(FileCommand),
-}
-
-/// Help and errors come from the complete grammar.
-fn read(words: &[OsString]) -> Result<Parsed, clap::Error> {
-    match Args::try_parse_from(words) {
-        Ok(args) => Ok(Parsed::Verb(Box::new(Args { verb: show::released(args.verb), ..args }))),
-        Err(error) => {
-            let matches = help::command().try_get_matches_from(words)?;
-            FileCommand::new(matches).map(Parsed::Files).ok_or(error)
+fn execute(line: CommandLine, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
+    let json = line.options.json;
+    let out = Out::new(json);
+    let result = match &line.command {
+        Command::New(verb) => return block_on(Out::new(json), changed::track(new::new(&line.options, &out, verb))),
+        Command::Check { target, offline: true } => target.paths().and_then(|paths| offline::check(&out, paths)),
+        Command::Import { args, verbose } => definitions::import::import_with(&out, args, *verbose),
+        Command::Init { .. } | Command::Check { offline: false, .. } | Command::Other(_) => {
+            return compat::to_args_or_report(line).map_or_else(|code| code, |args| run(&args));
         }
-    }
+    };
+    result.map_or_else(|failed| fail(json, &failed), |()| ExitCode::SUCCESS)
 }
 
 /// Whether `--json` is present, even if the command line is invalid.
@@ -200,7 +186,11 @@ pub fn run_alone(args: &Args, run: impl FnOnce(&Out) -> Result<(), Failed>) -> E
 
 /// Prints a failure and returns its exit code.
 pub fn report(args: &Args, failed: &Failed) -> ExitCode {
-    Out::new(args.json).failed(failed);
+    fail(args.json, failed)
+}
+
+fn fail(json: bool, failed: &Failed) -> ExitCode {
+    Out::new(json).failed(failed);
     failed.code()
 }
 
@@ -296,6 +286,8 @@ async fn dispatch(args: &Args, out: &Out) -> Result<(), Failed> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
 
     fn words(line: &str) -> Vec<OsString> {

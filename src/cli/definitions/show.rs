@@ -5,7 +5,6 @@ use serde_json::json;
 use toml::{Table, Value};
 
 use crate::api::types::{Asker, PackageDetail, Status};
-use crate::cli::args::VerbArgs;
 use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
@@ -31,20 +30,12 @@ pub struct ShowOptions {
     pub(in crate::cli) freshness: Freshness,
 }
 
-/// A command line without `--stale` parses to the variant of earlier releases.
-pub(in crate::cli) fn released(verb: VerbArgs) -> VerbArgs {
-    match verb {
-        VerbArgs::ShowWithOptions(options) if !options.freshness.stale => VerbArgs::Show(options.show),
-        other => other,
-    }
-}
-
 /// The option of reads that otherwise need quorum.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(in crate::cli) struct Freshness {
     /// Read this node's copy, which needs no quorum but may lack the latest changes
     #[arg(long)]
-    stale: bool,
+    pub(in crate::cli) stale: bool,
 }
 
 impl Freshness {

@@ -9,7 +9,7 @@ use clap::Parser;
 use clap_complete::{Shell, generate, generate_to};
 
 use crate::cli::exit::Failed;
-use crate::cli::file_commands::command;
+use crate::cli::grammar::command;
 
 const NAME: &str = "pkgctl";
 const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];

@@ -17,8 +17,8 @@ use toml::Value;
 
 use self::templates::TEMPLATES;
 use crate::api::types::Status;
-use crate::cli::args::Args;
 use crate::cli::exit::Failed;
+use crate::cli::grammar::GlobalOptions;
 use crate::cli::print::Out;
 use crate::cli::{changed, new_file};
 use crate::package::kind::Replicated;
@@ -77,14 +77,14 @@ fn unit(given: &str) -> Result<String, Infallible> {
     Ok(given.trim().trim_start_matches("systemd:").to_owned())
 }
 
-/// Writes the file and prints the next commands. `args` selects the cluster.
-pub(in crate::cli) async fn new(args: &Args, out: &Out, verb: &New) -> Result<(), Failed> {
+/// Writes the file and prints the next commands. `options` select the cluster.
+pub(in crate::cli) async fn new(options: &GlobalOptions, out: &Out, verb: &New) -> Result<(), Failed> {
     changed::note(false);
     let stem = verb.package.as_str().strip_suffix(".toml").and_then(|stem| stem.parse().ok());
     let name: PackageName = stem.unwrap_or_else(|| verb.package.clone());
     let mut warnings: Vec<String> = relative_paths(&verb.command).collect();
     let nodes = if verb.nodes.is_empty() {
-        cluster_nodes(args, &name, &mut warnings).await?
+        cluster_nodes(options, &name, &mut warnings).await?
     } else {
         verb.nodes.iter().map(|node| node.trim().to_owned()).collect()
     };
@@ -122,8 +122,12 @@ fn relative_paths(command: &[String]) -> impl Iterator<Item = String> {
 }
 
 /// The members that can own packages, or `*` if they are unknown.
-async fn cluster_nodes(args: &Args, name: &PackageName, warnings: &mut Vec<String>) -> Result<Vec<String>, Failed> {
-    let cause = match args.api_client()?.get::<Status>("/v1/status").await {
+async fn cluster_nodes(
+    options: &GlobalOptions,
+    name: &PackageName,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, Failed> {
+    let cause = match options.api_client()?.get::<Status>("/v1/status").await {
         Ok(Status { cluster: Some(cluster), packages, .. }) => {
             if packages.iter().any(|package| package.name == *name) {
                 warnings.push(format!("the cluster already has a package '{name}'; see `pkgctl show {name}`"));

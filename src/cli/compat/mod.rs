@@ -1,5 +1,9 @@
-//! Deprecated names and fixed wordings of earlier releases. Each `in_*` module is re-exported by the module that had
-//! those names.
+//! The names, paths, argument types and fixed wordings of earlier releases. Each `in_*` module is re-exported by the
+//! module that had those names.
+
+mod command_line;
+
+pub(super) use self::command_line::to_args_or_report;
 
 /// A refusal without its claim that nothing was changed. Agents of all releases send that claim within the message.
 pub(super) fn without_no_change_claim(message: &str) -> String {
@@ -7,6 +11,7 @@ pub(super) fn without_no_change_claim(message: &str) -> String {
 }
 
 pub(super) mod in_cli {
+    pub use super::command_line::{parse, parse_or_run};
     pub use crate::cli::administration::{introduction, kv, replica};
     pub use crate::cli::definitions::import;
     pub use crate::cli::installation::{manual, witness};
