@@ -147,16 +147,16 @@ impl Failed {
     /// The `--json` document. Attached results are merged into it if they are an object, and otherwise appear under
     /// `found`.
     pub fn as_json(&self) -> Value {
-        let mut told = match &self.found {
+        let mut object = match &self.found {
             Value::Null => Map::new(),
             Value::Object(found) => found.clone(),
             found => Map::from_iter([("found".to_owned(), found.clone())]),
         };
-        told.insert("ok".to_owned(), false.into());
-        told.insert("exit".to_owned(), self.number().into());
-        told.insert("code".to_owned(), self.word().into());
-        told.insert("message".to_owned(), self.message.as_str().into());
-        told.into()
+        object.insert("ok".to_owned(), false.into());
+        object.insert("exit".to_owned(), self.number().into());
+        object.insert("code".to_owned(), self.word().into());
+        object.insert("message".to_owned(), self.message.as_str().into());
+        object.into()
     }
 
     /// The machine-readable error code: the agent's if there is one, otherwise one derived from the exit code.

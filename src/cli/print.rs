@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn count_uses_the_singular_only_for_one() {
-        let told = |number: u64| count(number, "key is", "keys are");
-        assert_eq!([0, 1, 2].map(told), ["0 keys are", "1 key is", "2 keys are"]);
+        let keys_are = |number: u64| count(number, "key is", "keys are");
+        assert_eq!([0, 1, 2].map(keys_are), ["0 keys are", "1 key is", "2 keys are"]);
     }
 }

@@ -184,7 +184,7 @@ async fn query_addresses(addresses: &[SocketAddr], secret: &SharedSecret) -> The
 }
 
 async fn query_address(address: SocketAddr, secret: &SharedSecret) -> AddressResult {
-    match ask(address, secret).await {
+    match request_token(address, secret).await {
         Ok(token) => AddressResult::Token(token),
         Err(error @ IntroductionError::InNoCluster { .. }) => AddressResult::NotInCluster(explained(&error)),
         Err(error @ IntroductionError::NobodyListens { .. }) => AddressResult::NobodyListens(explained(&error)),
@@ -202,14 +202,14 @@ async fn query_address(address: SocketAddr, secret: &SharedSecret) -> AddressRes
     }
 }
 
-async fn ask(to: SocketAddr, secret: &SharedSecret) -> Result<JoinToken, IntroductionError> {
+async fn request_token(to: SocketAddr, secret: &SharedSecret) -> Result<JoinToken, IntroductionError> {
     ask_for_token(Knock { to, from: None }, secret).await
 }
 
 async fn token_from_any(members: &[SocketAddr], secret: &SharedSecret) -> Result<JoinToken, Failed> {
     let mut missed = None;
     for member in members {
-        match ask(*member, secret).await {
+        match request_token(*member, secret).await {
             Ok(token) => return Ok(token),
             Err(error) => missed = missed.or(Some(explained(&error))),
         }

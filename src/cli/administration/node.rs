@@ -10,7 +10,7 @@ use clap::{Parser, Subcommand};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
-use super::two_node::give_up_vote;
+use super::two_node::release_vote;
 use super::unit_jobs::is_node_stopping;
 use crate::api::routes::{Leaving, TermRequest, WithEffects};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
@@ -181,7 +181,7 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
         out.warn(&format!("{package} will stop with this node: {why}"));
     }
     let mut forced = ForcedStops::default();
-    let away = async {
+    let moves = async {
         for moving in &leaving.moving {
             forced.follow(client, out, &moving.package, moving.index, |view| moved_away(view, &moving.from)).await?;
         }
@@ -192,8 +192,8 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
         Ok::<(), Failed>(())
     };
     let demoted = async {
-        let result = away.await;
-        give_up_vote(client, out).await;
+        let result = moves.await;
+        release_vote(client, out).await;
         result
     };
     tokio::select! {
@@ -215,16 +215,16 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     }
     let mut forced = ForcedStops::default();
     let since = before.applied;
-    let away = async {
+    let moves = async {
         let waited = effects::wait(client, out, &mut forced, &started, since).await;
         effects::both(waited, effects::verify_empty(client, &before.node, &[], since).await)
     };
     let result = tokio::select! {
-        result = away => result,
+        result = moves => result,
         () = until_quorum_lost(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
     };
     if result.is_ok() {
-        give_up_vote(client, out).await;
+        release_vote(client, out).await;
         out.say(
             "no packages remain on this node. It accepts no packages for two minutes, and then returns to service \
              automatically, or earlier with `pkgctl node undrain NODE`",

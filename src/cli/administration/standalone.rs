@@ -73,7 +73,7 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     let begun: StandaloneBegun = client.call("POST", "/v1/raft/force-standalone", &request).await?;
     out.progress(&format!("the new cluster's data is ready; the agent is restarting as cluster {}", begun.cluster));
     let leads = |cluster: &ClusterStatus| cluster.leader.is_some();
-    let up = timeout(UP_WITHIN, comes_up(client, begun.cluster, leads)).await;
+    let up = timeout(UP_WITHIN, wait_until_up(client, begun.cluster, leads)).await;
     let up = up.map_err(|_| {
         Failed::waiting(format!(
             "this node has not restarted as the new cluster {} after {UP_WITHIN:?}; check `pkgctl cluster status` and \
@@ -83,7 +83,7 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
     })?;
     // The new cluster exists even if the keeper is late; its warnings then report that.
     let has_session = |cluster: &ClusterStatus| cluster.nodes.iter().any(|node| node.session.is_some());
-    let up = timeout(KEEPER_WITHIN, comes_up(client, begun.cluster, has_session)).await.unwrap_or(up);
+    let up = timeout(KEEPER_WITHIN, wait_until_up(client, begun.cluster, has_session)).await.unwrap_or(up);
     out.say(&format!("{} is now the single-node cluster {} ({})", plan.node, up.name, up.id));
     out.say(&format!("its data from cluster {} is kept in {}", begun.from, begun.kept));
     for text in &up.warnings {
@@ -96,7 +96,7 @@ pub async fn go_standalone(client: &Client, out: &Out, verb: &ForceStandalone) -
 }
 
 /// Waits until the agent reports the cluster `id` and `is_up` holds.
-async fn comes_up(client: &Client, id: ClusterId, is_up: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
+async fn wait_until_up(client: &Client, id: ClusterId, is_up: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
     wait_for_status(client, |status| status.cluster.filter(|cluster| cluster.id == id && is_up(cluster))).await
 }
 

@@ -126,8 +126,8 @@ pub fn warnings(out: &Out, cluster: &ClusterStatus, stale: bool) {
     for text in &cluster.warnings {
         out.warn(text);
     }
-    let silent = cluster.nodes.iter().filter(|n| n.silent);
-    for n in silent {
+    let unresponsive = cluster.nodes.iter().filter(|n| n.silent);
+    for n in unresponsive {
         out.warn(&format!("{} is unresponsive", n.name));
     }
 }

@@ -65,7 +65,7 @@ pub async fn list(nodes: Vec<Args>, as_json: bool) {
     let out = Out::new(as_json);
     let mut all = Vec::new();
     for node in nodes {
-        all.push(ask(&node).await);
+        all.push(query_node(&node).await);
     }
     out.value(&all);
     if all.is_empty() {
@@ -83,7 +83,7 @@ pub async fn list(nodes: Vec<Args>, as_json: bool) {
     out.table(&["CLUSTER", "ID", "NODES", "WITNESS", "DIRECTORY"], &all.iter().map(row).collect::<Vec<_>>());
 }
 
-async fn ask(node: &Args) -> Witnessed {
+async fn query_node(node: &Args) -> Witnessed {
     let places = Places::under(node.root.as_deref());
     let status = match node.api_client() {
         Ok(client) => client.get::<Status>("/v1/status").await,

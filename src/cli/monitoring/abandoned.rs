@@ -16,15 +16,15 @@ pub async fn abandoned(input: BorrowedFd<'_>, output: BorrowedFd<'_>) {
     let is_terminal = input.is_terminal() || output.is_terminal();
     let ends = (input.try_clone_to_owned(), output.try_clone_to_owned());
     let (false, (Ok(input), Ok(output))) = (is_terminal, ends) else { return pending().await };
-    let (gone, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let watch = move || {
         if until_closed(&input) && until_closed(&output) {
             // The command may already have finished.
-            let _ = gone.send(());
+            let _ = sender.send(());
         }
     };
     // A detached thread, so that it does not delay the command's exit.
-    if thread::Builder::new().name("pkgctl-ends".to_owned()).spawn(watch).is_err() || told.await.is_err() {
+    if thread::Builder::new().name("pkgctl-ends".to_owned()).spawn(watch).is_err() || receiver.await.is_err() {
         pending().await
     }
 }

@@ -141,7 +141,7 @@ async fn plan(
 ) -> Result<Plan, Failed> {
     let (mut wanted, older) = wanted(backup, range, newer_than);
     let mut plan = Plan { older, ..Plan::default() };
-    let mut now = Saved::ask(client, range, "consistent").await?;
+    let mut now = Saved::request(client, range, "consistent").await?;
     while let Some(item) = now.next().await? {
         let key = item.key;
         let expected_revision = item.revision;

@@ -26,7 +26,7 @@ pub struct Saved {
 
 impl Saved {
     /// Requests a snapshot of `range` at the consistency `level`.
-    pub async fn ask(client: &Client, range: &Range, level: &str) -> Result<Self, Failed> {
+    pub async fn request(client: &Client, range: &Range, level: &str) -> Result<Self, Failed> {
         Self::of(client, format!("/v1/save/{}?level={level}", below(range))).await
     }
 
@@ -103,7 +103,7 @@ pub async fn save(client: &Client, out: &Out, verb: &Save) -> Result<(), Failed>
         Range::All | Range::Between { .. } => String::new(),
     };
     let output = verb.output.as_deref().filter(|path| *path != Path::new("-")).map(resolve_output).transpose()?;
-    let saved = Saved::ask(client, &range, verb.level.word()).await?;
+    let saved = Saved::request(client, &range, verb.level.word()).await?;
     if saved.head.keys == 0 {
         if let Some(given) = possible_file {
             return Err(Failed::usage(format!(

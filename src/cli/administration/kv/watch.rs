@@ -118,7 +118,7 @@ fn print_event(out: &Out, event: &Event) -> Result<WatchState, Failed> {
     };
     match event.name.as_str() {
         "put" => put(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
-        "delete" => gone(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
+        "delete" => print_deletion(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
         "end" => {
             let failure: Failure = serde_json::from_str(&event.data).map_err(parse_error)?;
             if failure.code == "behind" {
@@ -140,7 +140,7 @@ fn put(out: &Out, item: &KvItem) -> Result<(), Failed> {
     out.line(&format!("{} put {} {value}", item.revision, item.key))
 }
 
-fn gone(out: &Out, gone: &KvGone) -> Result<(), Failed> {
+fn print_deletion(out: &Out, gone: &KvGone) -> Result<(), Failed> {
     if out.is_json() {
         return out.line(&serde_json::json!({"event": "delete", "item": gone}).to_string());
     }
@@ -156,7 +156,7 @@ async fn print_current(client: &Client, out: &Out, meant: &Meant) -> Result<LogI
 }
 
 async fn print_range(client: &Client, out: &Out, range: &Range) -> Result<LogIndex, Failed> {
-    let mut saved = Saved::ask(client, range, "default").await?;
+    let mut saved = Saved::request(client, range, "default").await?;
     while let Some(item) = saved.next().await? {
         put(out, &item)?;
     }

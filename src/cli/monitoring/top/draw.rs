@@ -56,7 +56,7 @@ pub fn draw(frame: &mut Frame, screen: &Screen, now: WallMillis) {
     frame.render_widget(Paragraph::new(nodes_line(screen)), nodes);
     packages(frame, screen, list, now);
     frame.render_widget(Paragraph::new(reason(screen)).wrap(Wrap { trim: true }), why);
-    frame.render_widget(Paragraph::new(foot(screen)), bottom);
+    frame.render_widget(Paragraph::new(footer(screen)), bottom);
     let under = list.union(nodes).union(why);
     match &screen.overlay {
         Overlay::None => {}
@@ -157,7 +157,7 @@ fn reason(screen: &Screen) -> Line<'_> {
     selected.map_or_else(Line::default, |package| Line::styled(format!("{}: {}", package.name, package.reason), dim()))
 }
 
-fn foot(screen: &Screen) -> Line<'_> {
+fn footer(screen: &Screen) -> Line<'_> {
     match &screen.message {
         _ if screen.edits_filter => Line::from(format!("filter: {}_", screen.filter)),
         Some(message) => Line::styled(message.replace('\n', " "), bold()),
