@@ -276,7 +276,7 @@ pub enum VerbArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{leave, standalone};
+    use crate::cli::administration::{leave, standalone};
 
     #[test]
     fn examples_fit_a_narrow_terminal_and_show_commands_that_parse() {
