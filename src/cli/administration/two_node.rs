@@ -100,12 +100,12 @@ pub(super) async fn voting_peer(client: &Client, node: &NodeName) -> Option<Peer
 
 /// Waits until this node, which has announced a shutdown, has given up its vote or no longer can.
 pub(super) async fn release_vote(client: &Client, out: &Out) {
-    if !mode(client).await.can_release_vote {
+    if !mode(client).await.can_give_up_vote {
         return;
     }
     out.progress("giving up this node's vote, so that the other node can continue alone");
     let demoted = async {
-        while mode(client).await.can_release_vote {
+        while mode(client).await.can_give_up_vote {
             sleep(POLL_INTERVAL).await;
         }
     };
