@@ -1,6 +1,6 @@
 //! Lists the sockets on which this host accepts clients, and finds the ones that belong to given processes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
@@ -18,8 +18,13 @@ const PROCESSES_MAX: usize = 32;
 const DESCRIPTORS_MAX: usize = 256;
 const EPHEMERAL_MIN: u16 = 32768;
 
-/// The host's listeners, each with the inode of its socket.
-pub(crate) struct Listeners(Vec<(Listener, u64)>);
+/// The host's listeners.
+pub(crate) struct Listeners {
+    /// Each listener with the inode of its socket.
+    by_port: BTreeMap<u16, Vec<(Listener, u64)>>,
+    /// Only those with a fixed port.
+    fixed_by_inode: BTreeMap<u64, Listener>,
+}
 
 impl Listeners {
     pub(crate) fn read() -> Self {
@@ -37,24 +42,32 @@ impl Listeners {
                 }
             }
         }
-        Self(all)
+        let ephemeral = ephemeral_ports();
+        let mut listeners = Self { by_port: BTreeMap::new(), fixed_by_inode: BTreeMap::new() };
+        for (listener, inode) in all {
+            let port = listener.address.port();
+            listeners.by_port.entry(port).or_default().push((listener, inode));
+            if !ephemeral.contains(&port) {
+                listeners.fixed_by_inode.insert(inode, listener);
+            }
+        }
+        listeners
     }
 
     pub(crate) fn conflict_with(&self, wanted: Listener) -> bool {
-        self.0.iter().any(|(other, _)| other.conflicts_with(wanted))
+        self.conflicting_inodes(wanted).next().is_some()
+    }
+
+    fn conflicting_inodes(&self, wanted: Listener) -> impl Iterator<Item = u64> {
+        let on_port = self.by_port.get(&wanted.address.port()).into_iter().flatten();
+        on_port.filter(move |(other, _)| other.conflicts_with(wanted)).map(|(_, inode)| *inode)
     }
 
     /// The fixed ports of these processes. One that they share with another process evidently causes no conflict.
     pub(crate) fn owned_by(&self, processes: &BTreeSet<Pid>) -> BTreeSet<Listener> {
         let inodes: BTreeSet<u64> = processes.iter().take(PROCESSES_MAX).flat_map(|pid| sockets(*pid)).collect();
-        let (own, others): (Vec<_>, Vec<_>) = self.0.iter().copied().partition(|(_, inode)| inodes.contains(inode));
-        if own.is_empty() {
-            return BTreeSet::new();
-        }
-        let others = Self(others);
-        let ephemeral = ephemeral_ports();
-        let own = own.into_iter().map(|(listener, _)| listener);
-        own.filter(|own| !ephemeral.contains(&own.address.port()) && !others.conflict_with(*own)).collect()
+        let own = inodes.iter().filter_map(|inode| self.fixed_by_inode.get(inode).copied());
+        own.filter(|own| self.conflicting_inodes(*own).all(|inode| inodes.contains(&inode))).collect()
     }
 }
 

@@ -2,15 +2,19 @@
 //!
 //! Command lines and environments are read from the process's memory. That can block, so async code must not call these.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::{fs, io};
 
 use nix::unistd::Pid;
 
 /// Microseconds per clock tick in /proc: USER_HZ is 100 on all supported architectures.
 const TICK_US: u64 = 10_000;
+/// Enough to read most files in /proc/PID with one call.
+const READ_BYTES: usize = 4096;
 
 /// The fields of /proc/PID/stat that are used here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,20 +34,46 @@ pub(crate) fn pids() -> Vec<Pid> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw)).collect()
 }
 
-/// These processes and their descendants, including those in other process groups.
+/// These processes and their descendants, including those in other process groups. Parents precede their children.
 pub(crate) fn with_descendants(roots: impl IntoIterator<Item = Pid>) -> Vec<Pid> {
-    let mut found: Vec<Pid> = roots.into_iter().collect();
-    if found.is_empty() {
-        return found;
+    let mut roots = roots.into_iter().peekable();
+    if roots.peek().is_none() {
+        return Vec::new();
     }
-    let mut others: Vec<(Pid, Pid)> = pids().into_iter().filter_map(|pid| Some((pid, stat(pid)?.parent))).collect();
-    others.retain(|(pid, _)| !found.contains(pid));
-    let mut next = 0;
-    while let Some(&current) = found.get(next) {
-        found.extend(others.extract_if(.., |(_, parent)| *parent == current).map(|(pid, _)| pid));
-        next += 1;
+    Tree::read().with_descendants(roots)
+}
+
+/// A snapshot of all processes and their parents.
+#[derive(Default)]
+pub(crate) struct Tree {
+    pub stats: BTreeMap<Pid, Stat>,
+    children: BTreeMap<Pid, Vec<Pid>>,
+}
+
+impl Tree {
+    pub(crate) fn read() -> Self {
+        let mut tree = Self::default();
+        for pid in pids() {
+            let Some(stat) = stat(pid) else { continue };
+            tree.children.entry(stat.parent).or_default().push(pid);
+            tree.stats.insert(pid, stat);
+        }
+        tree
     }
-    found
+
+    /// The roots that are in the snapshot, followed by their descendants.
+    pub(crate) fn with_descendants(&self, roots: impl IntoIterator<Item = Pid>) -> Vec<Pid> {
+        let mut pending = VecDeque::from_iter(roots);
+        let mut seen = BTreeSet::new();
+        let mut found = Vec::new();
+        while let Some(pid) = pending.pop_front() {
+            if self.stats.contains_key(&pid) && seen.insert(pid) {
+                found.push(pid);
+                pending.extend(self.children.get(&pid).into_iter().flatten());
+            }
+        }
+        found
+    }
 }
 
 /// The most recently assigned process id.
@@ -57,7 +87,7 @@ pub(crate) struct StatLine(pub String);
 impl StatLine {
     /// `process` is a PID or `self`.
     pub(crate) fn read(process: impl Display) -> io::Result<Self> {
-        Ok(Self(String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat"))?).into_owned()))
+        Ok(Self(String::from_utf8_lossy(&read(process, "stat")?).into_owned()))
     }
 
     /// A field after the first, by its number in proc(5). Field 2 is the name, which can contain any character.
@@ -121,8 +151,15 @@ pub(crate) fn link(pid: Pid, name: &str) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/{name}")).ok()
 }
 
+/// Reads a file in /proc/PID. `fs::read` would ask for its size, which is always 0, and then begin with tiny reads.
+fn read(process: impl Display, file: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(READ_BYTES);
+    File::open(format!("/proc/{process}/{file}"))?.take(u64::MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
 fn words(pid: Pid, file: &str) -> impl Iterator<Item = String> {
-    let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let bytes = read(pid, file).unwrap_or_default();
     let all: Vec<String> = String::from_utf8_lossy(&bytes).split_terminator('\0').map(str::to_owned).collect();
     all.into_iter()
 }

@@ -2,10 +2,12 @@
 
 use super::table::{Table, fingerprint};
 use crate::engine::containment::{Hazard, HazardClass};
+use crate::engine::{SessionId, Token};
 use crate::host::procfs;
 use crate::host::units::Services;
 use crate::package::kind::{Hold, Verb};
 use crate::package::{Millis, PackageName, Resource};
+use crate::resource::Place;
 use crate::resource::inspector::{Instances, Listed};
 use crate::resource::instance::service_unit;
 
@@ -108,7 +110,14 @@ pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) ->
 
 /// Whether the resource must not be running on this node. An update can rename a resource that is still stopping.
 fn is_standby(instances: &Instances, listed: &Listed) -> bool {
-    listed.resource.on.is_owner() && !instances.with(|all| all.keys().any(|place| place.package == listed.package))
+    let package = listed.package.clone();
+    let place = Place { package, resource: listed.resource.name.clone(), token: Token(0), session: SessionId::NONE };
+    // Places are ordered by package, so any instance of this package would be adjacent.
+    let has_instance = instances.with(|all| {
+        let adjacent = [all.range(..&place).next_back(), all.range(&place..).next()];
+        adjacent.into_iter().flatten().any(|(other, _)| other.package == place.package)
+    });
+    listed.resource.on.is_owner() && !has_instance
 }
 
 fn hazard(listed: &Listed, class: HazardClass, message: String) -> (PackageName, Hazard) {

@@ -8,7 +8,6 @@ use super::table::{LEASH_INIT, Table, fingerprint};
 use crate::host::procfs;
 use crate::host::units::bond::{self, Binding};
 use crate::host::units::cgroup;
-use crate::host::units::tag::Tag;
 use crate::package::kind::Hold;
 use crate::resource::instance::{CHECK_VARIABLE, Instance, Observation, STOP_VARIABLE};
 use crate::resource::launch::Launch;
@@ -78,7 +77,7 @@ impl Members {
 fn in_unit(table: &Table, unit: &str) -> BTreeSet<Pid> {
     let mut found: BTreeSet<Pid> = cgroup::of(unit).iter().flat_map(|cgroup| cgroup::processes(cgroup)).collect();
     if let Some(tag) = Binding::of(unit).and_then(|binding| binding.tag) {
-        found.extend(table.pids().filter(|pid| Tag::of(*pid) == Some(tag)));
+        found.extend(table.tagged(tag));
     }
     found
 }

@@ -25,6 +25,7 @@ mod records;
 mod table;
 mod writes;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ use tokio::time::{sleep, timeout};
 use self::clients::ClientWatch;
 use self::members::Members;
 use self::records::Records;
-use self::table::{LEASH_INIT, Table};
+use self::table::{LEASH_INIT, NamespaceCache, Table};
 use super::clock::monotonic_us;
 use super::listeners::Listeners;
 use super::process::signal_all;
@@ -67,7 +68,8 @@ pub(crate) struct HostInspector {
     services: Arc<Services>,
     records: Arc<Records>,
     clients: Arc<ClientWatch>,
-    /// When the ports of the instances were last read.
+    namespaces: Arc<NamespaceCache>,
+    /// When the ports of all instances were last read.
     listeners_read_us: AtomicU64,
 }
 
@@ -76,13 +78,20 @@ impl HostInspector {
     pub fn new(run_dir: &Path, state_dir: &Path, services: Arc<Services>) -> Self {
         let (records, instances) = Records::load(run_dir, state_dir);
         let clients = Arc::new(ClientWatch::new(instances.clone()));
-        Self { instances, services, records: Arc::new(records), clients, listeners_read_us: AtomicU64::new(0) }
+        Self {
+            instances,
+            services,
+            records: Arc::new(records),
+            clients,
+            namespaces: Arc::default(),
+            listeners_read_us: AtomicU64::new(0),
+        }
     }
 
-    fn are_listeners_due(&self, instances: &[Instance]) -> bool {
-        let now_us = self.now_us();
+    /// Whether the ports of all instances must be read, and not only those of recent starts.
+    fn are_listeners_due(&self, now_us: u64) -> bool {
         let age = Duration::from_micros(now_us.saturating_sub(self.listeners_read_us.load(Ordering::Relaxed)));
-        let is_due = instances.iter().any(|one| age >= LISTENERS_EVERY || one.is_younger_than(LISTENERS_EVERY, now_us));
+        let is_due = age >= LISTENERS_EVERY;
         if is_due {
             self.listeners_read_us.store(now_us, Ordering::Relaxed);
         }
@@ -90,7 +99,8 @@ impl HostInspector {
     }
 
     async fn inspect_all(&self, instances: Vec<Instance>, listed: Vec<Listed>) -> Result<Inspection, String> {
-        let reads_listeners = self.are_listeners_due(&instances);
+        let now_us = self.now_us();
+        let reads_all_listeners = !instances.is_empty() && self.are_listeners_due(now_us);
         let mut asked = Vec::new();
         for instance in instances {
             let main = match instance.resource.kind.hold().unit() {
@@ -106,18 +116,22 @@ impl HostInspector {
             );
         }
         let (clients, all) = (self.clients.clone(), self.instances.clone());
-        let scanned = scan(move |table| {
+        let scanned = self.scan(move |table| {
             clients.refresh();
             hazards.extend(listed.iter().filter_map(|resource| copies::in_table(table, &all, resource)));
             let mounts = writes::NetworkMounts::read();
-            let listeners = reads_listeners.then(Listeners::read);
+            let listeners = LazyCell::new(Listeners::read);
+            let has_sessions = sessions::may_exist();
             let mut scopes = BTreeSet::new();
             let observe = |(units, main, instance): (_, Option<Pid>, Instance)| {
                 let members = Members::of(table, &instance, main);
-                scopes.extend(members.contained.iter().copied().filter_map(sessions::of));
+                if has_sessions {
+                    scopes.extend(members.contained.iter().copied().filter_map(sessions::of));
+                }
                 let network_mounts = mounts.written_by(&members.contained);
                 let seen = Observation { units, network_mounts, ..members.observation(table, &instance) };
-                if let Some(listeners) = listeners.as_ref().filter(|_| seen.has_processes == Some(true)) {
+                let reads_listeners = reads_all_listeners || instance.is_younger_than(LISTENERS_EVERY, now_us);
+                if reads_listeners && seen.has_processes == Some(true) {
                     let own = listeners.owned_by(&members.contained);
                     all.update(&instance.place, |current| current.observe_listeners(own));
                 }
@@ -148,7 +162,7 @@ impl HostInspector {
         let mut first = true;
         loop {
             let instance = instance.clone();
-            let escaped = scan(move |table| Vec::from_iter(Members::of(table, &instance, None).escaped)).await?;
+            let escaped = self.scan(move |table| Vec::from_iter(Members::of(table, &instance, None).escaped)).await?;
             if escaped.is_empty() {
                 return Ok(());
             }
@@ -159,11 +173,13 @@ impl HostInspector {
             sleep(POLL_EVERY).await;
         }
     }
-}
 
-async fn scan<T: Send + 'static>(read: impl FnOnce(&Table) -> T + Send + 'static) -> Result<T, String> {
-    let scanned = timeout(PROCFS_WITHIN, blocking::run("process table", move || read(&Table::read()))).await;
-    scanned.map_err(|_| "reading /proc timed out".to_owned())?.map_err(|error| error.to_string())
+    async fn scan<T: Send + 'static>(&self, read: impl FnOnce(&Table) -> T + Send + 'static) -> Result<T, String> {
+        let namespaces = self.namespaces.clone();
+        let scanned = blocking::run("process table", move || read(&Table::read(&namespaces)));
+        let scanned = timeout(PROCFS_WITHIN, scanned).await;
+        scanned.map_err(|_| "reading /proc timed out".to_owned())?.map_err(|error| error.to_string())
+    }
 }
 
 async fn query_systemd<T>(question: impl Future<Output = Result<T, String>>) -> Option<T> {
@@ -238,7 +254,10 @@ impl Inspector for HostInspector {
     }
 
     fn save(&self) {
-        let (records, instances) = (self.records.clone(), self.instances.clone());
-        tokio::task::spawn_blocking(move || records.save(&instances));
+        if self.records.request_save() {
+            let records = self.records.clone();
+            let instances = self.instances.clone();
+            tokio::task::spawn_blocking(move || records.save_requested(&instances));
+        }
     }
 }

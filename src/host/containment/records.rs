@@ -5,7 +5,10 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +18,10 @@ use crate::resource::instance::Instance;
 
 const FILE: &str = "instances.json";
 const OWED_FILE: &str = "owed-stops.json";
+/// A save costs time for every instance, and every start requests one. A pause after each save lets the starts of a
+/// failover share the next one.
+const PAUSE_PER_INSTANCE: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 struct Saved {
@@ -31,6 +38,8 @@ pub(super) struct Records {
     path: PathBuf,
     owed_path: PathBuf,
     saved: Mutex<Saved>,
+    /// The requests that have not been completed. A thread is saving while there are any.
+    requests: AtomicUsize,
 }
 
 impl Records {
@@ -46,13 +55,28 @@ impl Records {
         let instances = Instances::default();
         instances.with(|all| all.extend(current.into_iter().map(|one| (one.place.clone(), one))));
         let saved = Mutex::new(Saved { boot_id, instances: of_this_boot.unwrap_or_default(), owed });
-        (Self { path, owed_path, saved }, instances)
+        (Self { path, owed_path, saved, requests: AtomicUsize::new(0) }, instances)
+    }
+
+    /// Returns whether the caller must run [`Self::save_requested`]. Only one thread does, so none queue behind a hung disk.
+    pub fn request_save(&self) -> bool {
+        self.requests.fetch_add(1, Ordering::SeqCst) == 0
+    }
+
+    /// Saves until no request remains.
+    pub fn save_requested(&self, instances: &Instances) {
+        let mut requests = self.requests.load(Ordering::SeqCst);
+        while requests > 0 {
+            self.save(instances);
+            let count = u32::try_from(instances.with(|all| all.len())).unwrap_or(u32::MAX);
+            thread::sleep(PAUSE_MAX.min(PAUSE_PER_INSTANCE * count));
+            requests = self.requests.fetch_sub(requests, Ordering::SeqCst) - requests;
+        }
     }
 
     /// Writes the files if the instances have changed.
-    pub fn save(&self, instances: &Instances) {
-        // Threads must not queue behind a hung disk. The next inspection saves again.
-        let Ok(mut saved) = self.saved.try_lock() else { return };
+    fn save(&self, instances: &Instances) {
+        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         let current = instances.select(|_| true);
         let owed: Vec<Instance> = current.iter().filter_map(Instance::after_reboot).collect();
         if saved.instances != current {
@@ -78,5 +102,20 @@ impl Records {
         new.file().write_all(&serde_json::to_vec(owed)?)?;
         new.sync_and_commit()?;
         sync_parent(&self.owed_path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_share_one_thread_until_it_has_completed_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let (records, instances) = Records::load(directory.path(), directory.path());
+        assert!(records.request_save());
+        assert!(!records.request_save());
+        records.save_requested(&instances);
+        assert!(records.request_save());
     }
 }

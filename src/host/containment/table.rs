@@ -1,74 +1,103 @@
 //! A snapshot of the host's processes, read once and shared by all resources of an inspection.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::unistd::{Pid, getpid};
 
 use crate::host::loopback_demo;
-use crate::host::procfs::{self, Stat};
+use crate::host::procfs::{self, Stat, Tree};
+use crate::host::units::tag::Tag;
 use crate::package::{NodeName, PackageName, Resource};
 
 /// The process name of the init of a leash.
 pub(super) const LEASH_INIT: &str = "pkgctl-init";
 
+/// PID namespaces, by the id and start time of a process.
+type Namespaces = BTreeMap<(Pid, u64), Arc<Path>>;
+
+/// The namespaces of the previous table. A process never changes its PID namespace.
+#[derive(Default)]
+pub(super) struct NamespaceCache(Mutex<Arc<Namespaces>>);
+
 /// The host's processes.
 #[derive(Default)]
 pub(super) struct Table {
-    stats: BTreeMap<Pid, Stat>,
-    children: BTreeMap<Pid, Vec<Pid>>,
+    tree: Tree,
+    namespace_of: Arc<Namespaces>,
     /// Processes in leashes and containers, by PID namespace.
-    namespaces: BTreeMap<PathBuf, Vec<Pid>>,
+    namespaces: BTreeMap<Arc<Path>, Vec<Pid>>,
     /// Processes in the agent's PID namespace, by the fingerprint of their command line.
     commands: BTreeMap<u32, Vec<Pid>>,
-    /// Processes in the agent's PID namespace that have `PKG_*` variables.
-    variables: Vec<(Pid, Vec<String>)>,
+    /// The `PKG_*` variables of processes in the agent's PID namespace, by the unit or package that they name.
+    variables: BTreeMap<String, Vec<(Pid, Vec<String>)>>,
+    /// Read for the first unit that has a tag.
+    tags: OnceCell<BTreeMap<Tag, Vec<Pid>>>,
 }
 
 impl Table {
-    pub fn read() -> Self {
-        let (mut table, own) = (Self::default(), procfs::link(getpid(), "ns/pid"));
-        for pid in procfs::pids() {
-            let Some(stat) = procfs::stat(pid) else { continue };
-            table.children.entry(stat.parent).or_default().push(pid);
-            table.stats.insert(pid, stat);
-            // Without namespaces, a health check or another demo's program would look like an escaped process.
-            if loopback_demo::is_node() {
-                continue;
-            }
-            let Some(namespace) = procfs::link(pid, "ns/pid") else { continue };
-            if Some(&namespace) != own.as_ref() {
-                table.namespaces.entry(namespace).or_default().push(pid);
+    pub fn read(cache: &NamespaceCache) -> Self {
+        let tree = Tree::read();
+        // Without namespaces, a health check or another demo's program would look like an escaped process.
+        if loopback_demo::is_node() {
+            return Self { tree, ..Self::default() };
+        }
+        // The lock is not held while reading, which can block.
+        let known = cache.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let own = procfs::link(getpid(), "ns/pid");
+        let mut table = Self::default();
+        let mut namespace_of = Namespaces::new();
+        for (&pid, stat) in &tree.stats {
+            let key = (pid, stat.started_us);
+            let namespace = known.get(&key).cloned().or_else(|| procfs::link(pid, "ns/pid").map(Arc::from));
+            let Some(namespace) = namespace else { continue };
+            if Some(&*namespace) != own.as_deref() {
+                table.namespaces.entry(namespace.clone()).or_default().push(pid);
             } else if let Some(command) = fingerprint(&procfs::arguments(pid)) {
                 table.commands.entry(command).or_default().push(pid);
-                let variables = procfs::package_variables(pid);
-                table.variables.extend((!variables.is_empty()).then_some((pid, variables)));
+                table.add_variables(pid, &procfs::package_variables(pid));
             }
+            namespace_of.insert(key, namespace);
         }
-        table
+        let namespace_of = Arc::new(namespace_of);
+        *cache.0.lock().unwrap_or_else(PoisonError::into_inner) = namespace_of.clone();
+        Self { tree, namespace_of, ..table }
+    }
+
+    fn add_variables(&mut self, pid: Pid, variables: &[String]) {
+        let name = |entry: &'_ String| {
+            entry.strip_prefix("PKG_UNIT=").or_else(|| entry.strip_prefix("PKG_NAME=")).map(str::to_owned)
+        };
+        for name in variables.iter().filter_map(name).collect::<BTreeSet<_>>() {
+            self.variables.entry(name).or_default().push((pid, variables.to_vec()));
+        }
     }
 
     pub fn count(&self) -> u32 {
-        u32::try_from(self.stats.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.tree.stats.len()).unwrap_or(u32::MAX)
     }
 
     pub fn stat(&self, pid: Pid) -> Option<&Stat> {
-        self.stats.get(&pid)
+        self.tree.stats.get(&pid)
     }
 
-    pub fn pids(&self) -> impl Iterator<Item = Pid> {
-        self.stats.keys().copied()
+    /// The processes that have a unit's tag.
+    pub fn tagged(&self, tag: Tag) -> &[Pid] {
+        let tags = self.tags.get_or_init(|| {
+            let mut tags: BTreeMap<Tag, Vec<Pid>> = BTreeMap::new();
+            for (tag, pid) in self.tree.stats.keys().filter_map(|pid| Some((Tag::of(*pid)?, *pid))) {
+                tags.entry(tag).or_default().push(pid);
+            }
+            tags
+        });
+        tags.get(&tag).map_or(&[], Vec::as_slice)
     }
 
     /// The roots that are in the table, and their descendants.
     pub fn with_descendants(&self, roots: impl IntoIterator<Item = Pid>) -> BTreeSet<Pid> {
-        let (mut pending, mut found) = (Vec::from_iter(roots), BTreeSet::new());
-        while let Some(pid) = pending.pop() {
-            if self.stats.contains_key(&pid) && found.insert(pid) {
-                pending.extend(self.children.get(&pid).into_iter().flatten());
-            }
-        }
-        found
+        self.tree.with_descendants(roots).into_iter().collect()
     }
 
     /// The members of a set whose parent is not in the set.
@@ -79,9 +108,9 @@ impl Table {
     /// All processes in the leash whose main process is given; none if the leash has ended.
     pub fn leash(&self, main: Pid) -> Option<BTreeSet<Pid>> {
         let init = self.stat(main)?.parent;
-        self.stat(init).filter(|stat| stat.name == LEASH_INIT)?;
+        let started_us = self.stat(init).filter(|stat| stat.name == LEASH_INIT)?.started_us;
         // The namespace also has daemons whose parent exited while the table was being read.
-        let namespace = procfs::link(init, "ns/pid").and_then(|namespace| self.namespaces.get(&namespace));
+        let namespace = self.namespace_of.get(&(init, started_us)).and_then(|namespace| self.namespaces.get(namespace));
         Some(self.with_descendants(namespace.into_iter().flatten().copied().chain([init])))
     }
 
@@ -92,7 +121,8 @@ impl Table {
 
     /// The processes outside any leash that inherited a resource's environment, as `at` jobs do.
     pub fn marked(&self, package: &PackageName, node: &NodeName, resource: &Resource) -> Vec<Pid> {
-        let found = self.variables.iter().filter(|(_, variables)| is_marked(variables, package, node, resource));
+        let named = self.variables.get(resource.kind.hold().unit().unwrap_or(package.as_str()));
+        let found = named.into_iter().flatten().filter(|(_, variables)| is_marked(variables, package, node, resource));
         found.map(|(pid, _)| *pid).collect()
     }
 }
@@ -113,4 +143,37 @@ pub(super) fn is_marked(variables: &[String], package: &PackageName, node: &Node
 /// A checksum of a command line, which itself can contain secrets. Servers pad rewritten command lines to varying lengths.
 pub(super) fn fingerprint(command: &[String]) -> Option<u32> {
     (!command.is_empty()).then(|| crc32fast::hash(command.join(" ").trim_end().as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::package::parse;
+
+    #[test]
+    fn a_cached_namespace_applies_only_to_the_same_process() {
+        let started_us = procfs::stat(getpid()).unwrap().started_us;
+        let other: Arc<Path> = Path::new("pid:[1]").into();
+        for (cached_us, is_used) in [(started_us, true), (started_us + 1, false)] {
+            let cache = NamespaceCache(Mutex::new(Arc::new([((getpid(), cached_us), other.clone())].into())));
+            assert_eq!(Table::read(&cache).namespaces.contains_key(&other), is_used);
+            assert_eq!(cache.0.lock().unwrap().contains_key(&(getpid(), cached_us)), is_used);
+        }
+    }
+
+    #[test]
+    fn marked_processes_are_found_by_package_or_unit() {
+        let text = "name = 'p'\nnodes = ['n1']\n[[resource]]\nname = 's'\nkind = 'script'\nscript = '/bin/db'\n\
+                    [[resource]]\nkind = 'systemd'\nunit = 'db.service'\n";
+        let package = parse("p", text).unwrap();
+        let mut table = Table::default();
+        let environments =
+            ["PKG_NAME=p PKG_NODE=n1 PKG_RESOURCE=s", "PKG_NAME=p PKG_NODE=n2 PKG_RESOURCE=s", "PKG_UNIT=db.service"];
+        for (pid, variables) in (1..).zip(environments) {
+            table.add_variables(Pid::from_raw(pid), &variables.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        }
+        for (resource, pid) in package.resources.iter().zip([1, 3]) {
+            assert_eq!(table.marked(&package.name, &package.nodes[0], resource), [Pid::from_raw(pid)]);
+        }
+    }
 }

@@ -5,12 +5,26 @@
 //! for all sessions would also keep an administrator's shell, which can prevent an unmount.
 
 use std::fs;
+use std::io::ErrorKind;
 
 use nix::unistd::Pid;
 use zbus::Variant;
 
 use super::Services;
 use super::bus::{UnitResult, systemd_error};
+
+/// systemd keeps a file here for each scope.
+const TRANSIENT_UNITS: &str = "/run/systemd/transient";
+
+/// False if [`of`] would find nothing for any process, which saves reading the cgroups of each.
+pub(crate) fn may_exist() -> bool {
+    match fs::read_dir(TRANSIENT_UNITS) {
+        Ok(mut units) => {
+            units.any(|unit| unit.map_or(true, |unit| scope_in(&unit.file_name().to_string_lossy()).is_some()))
+        }
+        Err(error) => error.kind() != ErrorKind::NotFound,
+    }
+}
 
 /// The session scope that `su` or `runuser` created for this process.
 pub(crate) fn of(pid: Pid) -> Option<String> {
