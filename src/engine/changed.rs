@@ -102,6 +102,13 @@ impl Changed {
                 related.add(package);
             }
         }
+        // A package that has lost its owner may have been in the way of a move.
+        if self.entries(state).any(|(_, entry)| entry.owner.is_none()) {
+            let is_moving = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.moving_to.is_some());
+            for (package, _) in state.packages.iter().filter(|(_, entry)| is_moving(entry)) {
+                related.add(package);
+            }
+        }
         related
     }
 }

@@ -451,6 +451,18 @@ pub enum Command {
         /// Its observations.
         report: super::peer_report::PeerReport,
     },
+    /// Like `MovePackage`, but other packages first give way on the target. The owner stops only when they have stopped.
+    MoveDisplacing {
+        package: PackageName,
+        /// The ownership that ends; must be current.
+        token: Token,
+        /// The new owner.
+        to: NodeId,
+        /// Why the new owner was chosen.
+        why: Reason,
+        /// The packages that give way, each with its current token.
+        displaced: Vec<(PackageName, Token)>,
+    },
     /// Replaces [`super::State::service_problems`].
     ReportService {
         /// The leader's current findings.

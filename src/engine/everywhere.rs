@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::clip;
 use super::command::RESOURCES_MAX;
+use super::rollout::Target;
 use super::state::{PackageEntry, ResourceReport, ResourceState};
-use super::{NodeId, WallMillis};
+use super::{NodeId, State, WallMillis};
 use crate::engine::marker::Marker;
 use crate::package::{Millis, On};
 
@@ -68,6 +69,13 @@ impl LocalReport {
 pub fn condition(entry: &PackageEntry, node: NodeId) -> Option<LocalHealth> {
     entry.definition.on(On::EveryNode).next()?;
     Some(entry.every_node.get(&node).map_or(LocalHealth::Coming, |report| report.condition))
+}
+
+/// Whether the every-node resources on `node` are down as planned: they are starting for the first time, or an update or restart has
+/// reached them. Their start timeout ends either, so this does not count as unhealthy.
+pub(crate) fn is_in_transition(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
+    let updated = state.rollout_progress(&entry.definition.name).and_then(|progress| progress.pending.first());
+    condition(entry, node) == Some(LocalHealth::Coming) || updated == Some(&Target::Node(node))
 }
 
 /// Why the every-node resources cannot serve clients on `node`, such as `haproxy ended with exit code 1`.

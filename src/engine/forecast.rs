@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::{PeerOff, apply, take_over};
 use super::command::{Entry, ReleaseOutcome};
+use super::dependencies::priority;
 use super::event::Timeline;
 use super::fence::FenceOutcome;
+use super::placement::{Barred, Obstacle, place};
 use super::planner::{self, Agreement, Note, Observations, Step};
 use super::state::{PackageEntry, Phase};
 use super::supervisor::Grounds;
@@ -44,6 +46,16 @@ pub struct Forecast {
     pub packages: Vec<PackageForecast>,
 }
 
+/// A [`Forecast`] with the details that later releases have added.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Prediction {
+    #[serde(flatten)]
+    pub forecast: Forecast,
+    /// The packages that would run nowhere by design: they must be apart from one with a higher priority.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outranked: Vec<PackageName>,
+}
+
 /// The predicted change of one package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackageForecast {
@@ -61,8 +73,16 @@ pub struct PackageForecast {
 /// # Errors
 /// The cluster would refuse the command, or there is no such node.
 pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
-    let (state_then, by, notes) = (state.clone(), by.to_owned(), Vec::new());
-    let mut simulation = Simulation { state: state_then, seen: seen.clone(), by, notes };
+    predict(state, seen, supposed, by).map(|prediction| prediction.forecast)
+}
+
+pub(crate) fn predict(
+    state: &State,
+    seen: &Observations,
+    supposed: &Supposition,
+    by: &str,
+) -> Result<Prediction, Rejected> {
+    let mut simulation = Simulation { state: state.clone(), seen: seen.clone(), by: by.to_owned(), notes: Vec::new() };
     let mut unconfirmed = None;
     match supposed {
         Supposition::NodeLost(name) => {
@@ -87,7 +107,17 @@ pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: 
     if let Some(name) = unconfirmed {
         packages.iter_mut().for_each(|one| one.why = format!("after `pkgctl fence confirm {name}`: {}", one.why));
     }
-    Ok(Forecast { majority: majority && unconfirmed.is_none(), survives, packages })
+    let stranded = packages.iter().filter(|one| one.to.is_none()).map(|one| &one.package);
+    let outranked = stranded.filter(|name| is_outranked(&simulation.state, name)).cloned().collect();
+    Ok(Prediction { forecast: Forecast { majority: majority && unconfirmed.is_none(), survives, packages }, outranked })
+}
+
+fn is_outranked(state: &State, package: &PackageName) -> bool {
+    let Some(entry) = state.packages.get(package) else { return false };
+    let has_precedence =
+        |other| state.packages.get(other).is_some_and(|it| priority(state, it) > priority(state, entry));
+    let ruled_out = place(state, entry, &Barred::default()).ruled_out;
+    ruled_out.iter().any(|ruled| matches!(&ruled.obstacle, Obstacle::Apart { other } if has_precedence(other)))
 }
 
 /// The state once the changes in progress have completed.
@@ -276,7 +306,7 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::engine::dependencies::{lack, priority};
+    use crate::engine::dependencies::lack;
     use crate::engine::lease::majority;
     use crate::engine::state::{Cluster, Desired, Node, Session, VoterLife};
     use crate::engine::{

@@ -185,6 +185,7 @@ impl Command {
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
             Command::ReportHooks { .. } | Command::ReportPowerTest { .. } | Command::ReportPeers { .. } => Level::FIFTH,
+            Command::MoveDisplacing { .. } => Level::FIFTH,
             Command::SetTwoNode { .. } => Level::FOURTH,
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::service::ServiceDetector;
 pub use self::service::ServiceProblems;
-use super::everywhere::LocalHealth;
+use super::dependencies::bases;
+use super::everywhere::{LocalHealth, LocalReport, is_in_transition};
 use super::replication::Group;
 use super::state::{Desired, PackageEntry};
 use super::view::{StateWord, package_view};
@@ -105,8 +106,9 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
     let down = |why, grace| if in_maintenance { Condition::Unknown } else { Condition::Down { why, grace } };
     let mut all = Vec::new();
     if view.is_missed() {
-        let is_changing = matches!(view.state, StateWord::Starting | StateWord::Stopping | StateWord::Moving);
-        let is_orderly = is_changing && view.owner.is_some() && entry.failing_since.is_none();
+        let is_waiting = entry.owner.is_none() && entry.failing_since.is_none();
+        let is_orderly = is_changing(state, entry, view.state)
+            || (is_waiting && bases(state, entry).into_iter().any(|base| is_base_changing(state, base)));
         let why = format!("clients are not served ({})", view.headline());
         let grace = if is_orderly { TRANSITION_GRACE } else { GRACE };
         all.push((Outage { package: package.clone(), node: None }, down(why, grace)));
@@ -115,7 +117,8 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
         let Some(id) = state.node_named(node) else { continue };
         let condition = match entry.every_node.get(&id).map(|report| (report.condition, &report.note)) {
             Some((LocalHealth::Ill, note)) => {
-                down(format!("the every-node resources on {node} are down: {note}"), GRACE)
+                let grace = if is_in_transition(state, entry, id) { TRANSITION_GRACE } else { GRACE };
+                down(format!("the every-node resources on {node} are down: {note}"), grace)
             }
             _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, GRACE),
             // A failover makes the other copies stale, so it must not count as their recovery.
@@ -128,6 +131,24 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
         all.push((Outage { package: package.clone(), node: Some(node.clone()) }, condition));
     }
     all
+}
+
+/// Whether a start, stop or switchover is in progress, and nothing has failed.
+fn is_changing(state: &State, entry: &PackageEntry, word: StateWord) -> bool {
+    let is_starting = |report: &LocalReport| report.condition == LocalHealth::Coming;
+    entry.failing_since.is_none()
+        && match (word, &entry.owner) {
+            (StateWord::Starting | StateWord::Stopping | StateWord::Moving, Some(_)) => true,
+            (StateWord::Starting | StateWord::FailingOver, None) => entry.every_node.values().any(is_starting),
+            (StateWord::Running, Some(owner)) => is_in_transition(state, entry, owner.node),
+            (StateWord::Running | StateWord::Stopping | StateWord::Moving, None)
+            | (StateWord::FailingOver, Some(_))
+            | (StateWord::Halted | StateWord::Held | StateWord::Awaiting, _) => false,
+        }
+}
+
+fn is_base_changing(state: &State, base: &PackageEntry) -> bool {
+    package_view(state, &base.definition.name).is_some_and(|view| is_changing(state, base, view.state))
 }
 
 /// Describes a node whose copy could not take over from the running primary.

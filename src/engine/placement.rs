@@ -200,7 +200,15 @@ impl Placement {
     pub fn nobody(&self, entry: &PackageEntry) -> String {
         let failed = entry.eligibility.values().any(|eligibility| matches!(eligibility, Eligibility::Failed { .. }));
         let again = if failed { "; retrying automatically" } else { "" };
-        format!("no eligible node: {}{again}", self.reasons())
+        // Enabling one node may not help a companion, which needs the node of its base.
+        let remedy = self.disabled(None).map(|_| format!("; `pkgctl run {}` enables all nodes", entry.definition.name));
+        format!("no eligible node: {}{again}{}", self.reasons(), remedy.unwrap_or_default())
+    }
+
+    /// The first node that only `pkgctl run` enables, among those that match `to`.
+    pub(crate) fn disabled(&self, to: Option<&NodeName>) -> Option<&NodeName> {
+        let is_disabled = |ruled: &&Ruled| matches!(ruled.obstacle, Obstacle::NotRun | Obstacle::Stopped { .. });
+        self.ruled_out.iter().filter(is_disabled).map(|ruled| &ruled.name).find(|name| to.is_none_or(|to| to == *name))
     }
 
     /// Lists why nodes are ruled out: `n1 failed (…), n2 is unresponsive`.

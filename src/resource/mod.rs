@@ -10,8 +10,12 @@
 
 pub mod check;
 mod compat;
-pub(crate) mod inspector;
-pub(crate) mod instance;
+// For the simulation.
+#[doc(hidden)]
+pub mod inspector;
+// For the simulation.
+#[doc(hidden)]
+pub mod instance;
 pub mod ip;
 pub(crate) mod launch;
 pub mod port;

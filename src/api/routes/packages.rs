@@ -7,20 +7,25 @@ use serde::Deserialize;
 
 use super::body::{Body, By, Freshness, PathName, QueryParams, name};
 use super::permits::is_admin;
+use super::preflight::affected;
+use super::switchover::{WithEffects, with_effects};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{
     Changed, CheckRequest, DefineRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped,
 };
+use crate::engine::Level;
 use crate::engine::command::StopScope;
 use crate::engine::containment::OwedStop;
 use crate::engine::event::Event;
+use crate::engine::occupancy::Occupancy;
 use crate::engine::operator::Grant;
 use crate::engine::placement::readiness::{ReadinessView, verdicts};
-use crate::engine::placement::{Barred, Candidate, Placement, place};
+use crate::engine::placement::{Barred, Candidate, Placement, place, place_among};
+use crate::engine::planner::displacement;
 use crate::engine::preflight::targets;
 use crate::engine::reason::Reason;
-use crate::engine::state::{Eligibility, PackageEntry, State as ClusterState};
+use crate::engine::state::{PackageEntry, State as ClusterState};
 use crate::engine::view::PackageView;
 use crate::engine::{Command, LogIndex, NodeId, Rejected};
 use crate::package::{NodeName, Package, PackageName};
@@ -182,13 +187,15 @@ pub async fn run<D: Backend>(
 }
 
 /// `POST /v1/packages/P/stop`.
-pub async fn stop<D: Backend>(
+pub(super) async fn stop<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
     Body(request): Body<StopRequest>,
-) -> Answer<StopResponse> {
+) -> Answer<WithEffects<StopResponse>> {
     let package = name(&given)?;
+    let awaits_takeover = request.scope != StopScope::Everywhere;
+    let affected = backend.read(|state| affected(state, |entry| awaits_takeover && entry.definition.name == package));
     let command = Command::StopPackage { package: package.clone(), scope: request.scope.clone() };
     let Json(Changed { index, reply }) = change(&backend, command, by).await?;
     let node = match request.scope {
@@ -196,7 +203,7 @@ pub async fn stop<D: Backend>(
         StopScope::Owner => backend.read(|state| withdrawn_by(state, index).or_else(|| owner_name(state, &package))),
         StopScope::Everywhere => None,
     };
-    Ok(Json(StopResponse { stopped: Stopped { index, node }, reply }))
+    Ok(Json(with_effects(&backend, &affected, StopResponse { stopped: Stopped { index, node }, reply })))
 }
 
 /// [`Stopped`] with the reply, which shows whether the package was already stopped.
@@ -268,12 +275,53 @@ pub(super) fn choose(
     let Some(target) = placement.candidates.iter().find(|c| is_wanted(c)) else {
         let why = why_not(&from, to, &entry.definition.nodes, &placement);
         let is_forceable = place(state, entry, barred).candidates.iter().any(is_wanted);
-        let remedy = if is_forceable { "; use --force to try anyway".to_owned() } else { remedy(entry, to) };
+        let remedy = match placement.disabled(to) {
+            _ if is_forceable => "; use --force to try anyway".to_owned(),
+            Some(node) => format!("; allow it on {node} with `pkgctl run {package} --node {node}`"),
+            None => String::new(),
+        };
         return Err(ApiError::conflict(format!("package '{package}' {why}{remedy}")));
     };
     let why = Reason::Asked { from: from.clone(), to: target.name.clone(), by: by.to_owned() };
     let command = Command::MovePackage { package: package.clone(), token: owner.token, to: target.node, why };
     Ok(Choice { command, from, to: target.name.clone() })
+}
+
+/// Like [`choose`], but a forced move can also displace packages of lower priority.
+pub(super) fn choose_or_displace(
+    state: &ClusterState,
+    package: &PackageName,
+    to: Option<&NodeName>,
+    barred: &Barred,
+    by: &str,
+    force: bool,
+) -> Result<Choice, ApiError> {
+    let refusal = match choose(state, package, to, barred, by, force) {
+        Ok(choice) => return Ok(choice),
+        Err(refusal) => refusal,
+    };
+    let entry = state.packages.get(package).filter(|_| state.level >= Level::FIFTH);
+    let Some((entry, owner)) = entry.and_then(|entry| Some((entry, entry.owner.as_ref()?))) else {
+        return Err(refusal);
+    };
+    let occupancy = Occupancy::of(state);
+    let placement = place_among(state, entry, barred, &occupancy);
+    let has_room = placement.candidates.iter().any(|it| it.node != owner.node && to.is_none_or(|to| *to == it.name));
+    let found = displacement(state, &occupancy, entry, &placement, to).filter(|_| !has_room);
+    let Some((node, displaced)) = found else { return Err(refusal) };
+    let from = node_name(state, owner.node);
+    let to = node_name(state, node);
+    if !force {
+        let names: Vec<String> = displaced.iter().map(|(name, _)| format!("'{name}'")).collect();
+        return Err(ApiError::conflict(format!(
+            "{}; use --force to displace {} from {to}",
+            refusal.message(),
+            names.join(", ")
+        )));
+    }
+    let why = Reason::Asked { from: from.clone(), to: to.clone(), by: by.to_owned() };
+    let command = Command::MoveDisplacing { package: package.clone(), token: owner.token, to: node, why, displaced };
+    Ok(Choice { command, from, to })
 }
 
 /// Explains why the package cannot move to `to`, or to any node.
@@ -291,15 +339,6 @@ fn why_not(from: &NodeName, to: Option<&NodeName>, listed: &[NodeName], placemen
         None if listed.len() == 1 => format!("stays on {from}, the only node in its list"),
         None => format!("stays on {from}: no other node can run it ({})", placement.reasons()),
     }
-}
-
-/// Suggests `pkgctl run` if an operator has disabled the target node or never enabled it.
-fn remedy(entry: &PackageEntry, to: Option<&NodeName>) -> String {
-    let is_enabled =
-        |node| matches!(entry.eligibility.get(node), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
-    let disabled = entry.definition.nodes.iter().find(|node| to.is_none_or(|to| to == *node) && !is_enabled(*node));
-    let name = &entry.definition.name;
-    disabled.map_or_else(String::new, |node| format!("; allow it on {node} with `pkgctl run {name} --node {node}`"))
 }
 
 fn node_name(state: &ClusterState, node: NodeId) -> NodeName {

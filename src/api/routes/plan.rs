@@ -7,7 +7,7 @@ use axum::extract::State;
 use serde::Deserialize;
 
 use super::body::{Body, By, PathName, QueryParams, name, node};
-use super::packages::choose;
+use super::packages::choose_or_displace;
 use super::status::view;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -15,7 +15,7 @@ use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
 use crate::engine::batch::{self, Batch, BatchPlan};
 use crate::engine::command::StopScope;
-use crate::engine::forecast::{Forecast, Supposition, forecast};
+use crate::engine::forecast::{Prediction, Supposition, predict};
 use crate::engine::maintenance::Scope;
 use crate::engine::placement::{Candidate, Ruled, place, readiness};
 use crate::engine::planner::Observations;
@@ -44,11 +44,11 @@ pub struct PlanQuery {
 }
 
 /// Returns the forecast for the query, without changing anything.
-pub async fn plan<D: Backend>(
+pub(super) async fn plan<D: Backend>(
     State(backend): State<D>,
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
-) -> Result<Json<Forecast>, ApiError> {
+) -> Result<Json<Prediction>, ApiError> {
     preview(&backend, &by, |state, local| wanted.read(state, local, &by)).await
 }
 
@@ -57,22 +57,22 @@ async fn preview<D: Backend>(
     backend: &D,
     by: &str,
     suppose: impl FnOnce(&ClusterState, &Local) -> Result<Supposition, ApiError>,
-) -> Result<Json<Forecast>, ApiError> {
+) -> Result<Json<Prediction>, ApiError> {
     backend.linearize().await?;
     let (local, wall) = (backend.local(), backend.wall());
     let answer = backend.read(|state| {
         let supposed = suppose(state, &local)?;
-        forecast(state, &observations(state, &local, wall), &supposed, by).map_err(ApiError::from)
+        predict(state, &observations(state, &local, wall), &supposed, by).map_err(ApiError::from)
     });
     answer.map(Json)
 }
 
 /// `POST /v1/plan`: previews a definition without storing it.
-pub async fn of_definition<D: Backend>(
+pub(super) async fn of_definition<D: Backend>(
     State(backend): State<D>,
     By(by): By,
     Body(PlanRequest { definition }): Body<PlanRequest>,
-) -> Result<Json<Forecast>, ApiError> {
+) -> Result<Json<Prediction>, ApiError> {
     let suppose = |state: &ClusterState, _: &Local| {
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
         Ok(Supposition::Said(Command::DefinePackage { definition, replaces }))
@@ -154,7 +154,7 @@ impl PlanQuery {
             }
             [("halt", package)] => Command::StopPackage { package: name(package)?, scope: StopScope::Everywhere },
             [("move", package)] => {
-                choose(state, &name(package)?, at.as_ref(), &local.barred(), by, self.force)?.command
+                choose_or_displace(state, &name(package)?, at.as_ref(), &local.barred(), by, self.force)?.command
             }
             _ => {
                 return Err(ApiError::bad_request(

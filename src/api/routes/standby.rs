@@ -8,6 +8,7 @@ use crate::api::types::warning::WarningKind::NoStandby;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::occupancy::Occupancy;
 use crate::engine::placement::{Obstacle, Placement, place_among};
+use crate::engine::planner::displacement;
 use crate::engine::state::{Desired, Ownership, PackageEntry, State};
 use crate::engine::view::unserved;
 use crate::package::PackageName;
@@ -124,7 +125,8 @@ fn without_standby(state: &State, local: &Local) -> Option<String> {
             return None;
         }
         let mut placement = place_among(state, entry, &barred, &occupancy).answered_only();
-        let has_standby = placement.candidates.iter().any(|candidate| candidate.node != owner.node);
+        let has_standby = placement.candidates.iter().any(|candidate| candidate.node != owner.node)
+            || displacement(state, &occupancy, entry, &placement, None).is_some();
         let has_arriving_node = placement.ruled_out.iter().any(|ruled| ruled.obstacle == Obstacle::Arriving);
         let owner = state.nodes.get(&owner.node)?.name.clone();
         placement.ruled_out.retain(|ruled| ruled.name != owner);
@@ -134,9 +136,8 @@ fn without_standby(state: &State, local: &Local) -> Option<String> {
     match &all[..] {
         [] => None,
         [(name, placement)] => {
-            let is_disabled = |obstacle: &Obstacle| matches!(obstacle, Obstacle::NotRun | Obstacle::Stopped { .. });
-            let remedy = match placement.ruled_out.iter().find(|ruled| is_disabled(&ruled.obstacle)) {
-                Some(ruled) => format!("; `pkgctl run {name} --node {}` makes {0} a standby", ruled.name),
+            let remedy = match placement.disabled(None) {
+                Some(node) => format!("; `pkgctl run {name} --node {node}` makes {node} a standby"),
                 None => String::new(),
             };
             Some(format!("'{name}' has {NoStandby}: {}{remedy}", placement.reasons()))

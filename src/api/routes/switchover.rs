@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, PathName, QueryParams, name};
 use super::cluster::Leaving;
-use super::packages::{change, choose};
+use super::packages::{change, choose, choose_or_displace};
 use super::plan::observations;
 use super::preflight::{Affected, Survey, affected, await_arrivals, is_on};
 use crate::api::backend::Backend;
@@ -17,6 +17,7 @@ use crate::api::types::{Changed, MoveRequest, Moving};
 use crate::engine::dependencies::priority;
 use crate::engine::forecast::{Supposition, forecast, pending};
 use crate::engine::replication::{Role, replicas};
+use crate::engine::state::PackageEntry;
 use crate::engine::{Command, Level, NodeId};
 use crate::package::{NodeName, PackageName};
 
@@ -84,8 +85,13 @@ pub(super) async fn switch<D: Backend>(
     let is_asked = |other: &PackageName, node: &NodeName| *other != package || to.is_none_or(|to| to == node);
     let survey = if force { Survey::default() } else { Survey::take(&backend, &affected, None, is_asked, &by).await? };
     let barred = backend.local().barred();
-    let chosen = backend.read(|state| choose(&survey.applied_to(state), &package, to, &barred, &by.0, force))?;
+    let chosen =
+        backend.read(|state| choose_or_displace(&survey.applied_to(state), &package, to, &barred, &by.0, force))?;
     let warnings = copy_warnings(&backend, &affected, Some(&chosen.to));
+    if let Command::MoveDisplacing { displaced, .. } = &chosen.command {
+        let is_displaced = |entry: &PackageEntry| displaced.iter().any(|(name, _)| *name == entry.definition.name);
+        affected.extend(backend.read(|state| super::preflight::affected(state, is_displaced)));
+    }
     let Json(changed) = change(&backend, chosen.command, by).await?;
     affected.remove(&package);
     let moving = Moving { package, index: changed.index, from: chosen.from, to: chosen.to };
@@ -210,7 +216,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
 }
 
 /// Adds the affected packages that are expected to restart or stop.
-fn with_effects<D: Backend, T>(backend: &D, affected: &Affected, answer: T) -> WithEffects<T> {
+pub(super) fn with_effects<D: Backend, T>(backend: &D, affected: &Affected, answer: T) -> WithEffects<T> {
     let mut effects = WithEffects::none(answer);
     if affected.is_empty() {
         return effects;

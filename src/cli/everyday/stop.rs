@@ -2,6 +2,7 @@
 
 use clap::Parser;
 
+use crate::api::routes::WithEffects;
 use crate::api::types::{StopRequest, Stopped};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
@@ -56,21 +57,27 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
         (None, false) => StopScope::Owner,
     };
     let request = StopRequest { scope: scope.clone() };
-    let stopped: Stopped = client.call("POST", &format!("/v1/packages/{package}/stop"), &request).await?;
+    let response: WithEffects<Stopped> = client.call("POST", &format!("/v1/packages/{package}/stop"), &request).await?;
+    let stays_down = response.stopping.contains(package);
+    let stopped = response.answer;
     if verb.no_wait {
         out.say(&format!("package '{package}' is being stopped; `pkgctl status {package}` shows the progress"));
         out.value(&stopped);
         return Ok(());
     }
     let mut forced = ForcedStops::default();
-    let view = forced.follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped)).await?;
+    let view = forced
+        .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
+        .await?;
     out.value(&forced.added_to(view));
     Ok(())
 }
 
-fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> GoalStatus {
+/// `stays_down`: the planner has predicted that no node takes over.
+fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_down: bool) -> GoalStatus {
     let name = &view.name;
     let again = format!("`pkgctl run {name}` starts it again");
+    let has_no_node = stays_down && view.owner.is_none() && view.nodes.iter().all(|node| !node.eligible);
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
         (StopScope::Everywhere, _, StateWord::Halted) => {
@@ -84,7 +91,7 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped) -> Goal
         (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => GoalStatus::Reached(
             format!("package '{name}' is stopped and no node has taken over: {}; {again}", view.reason),
         ),
-        (StopScope::Owner | StopScope::Node(_), ..) if view.failed_everywhere() => {
+        (StopScope::Owner | StopScope::Node(_), ..) if view.failed_everywhere() || has_no_node => {
             GoalStatus::Reached(format!("package '{name}' is stopped and no node has taken over: {}", view.reason))
         }
         (StopScope::Owner | StopScope::Node(_), Some(node), StateWord::Running) => elsewhere(view, node, stopped.index),

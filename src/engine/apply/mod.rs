@@ -188,7 +188,10 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::DropKeys { keep } => keys::drop_others(step, *keep),
         Command::Kv(txn) => kv::txn(step, txn),
         Command::ClearFailure { package, node } => package::clear_failure(step, package, node),
-        Command::MovePackage { package, token, to, why } => owner::switch(step, package, *token, *to, why),
+        Command::MovePackage { package, token, to, why } => owner::switch(step, package, *token, *to, why, &[]),
+        Command::MoveDisplacing { package, token, to, why, displaced } => {
+            owner::switch(step, package, *token, *to, why, displaced)
+        }
         Command::Assign { package, last, session, why } => owner::assign(step, package, *last, *session, why),
         Command::Release { package, token, session, outcome, steps } => {
             owner::release(step, package, *token, *session, outcome, steps)

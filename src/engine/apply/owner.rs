@@ -19,6 +19,7 @@ pub(super) fn switch(
     token: Token,
     to: NodeId,
     why: &Reason,
+    displaced: &[(PackageName, Token)],
 ) -> Result<Reply, Rejected> {
     super::package::check_maintenance(step, package)?;
     let owner = current(step, package, token)?;
@@ -30,16 +31,28 @@ pub(super) fn switch(
         let why = "its keeper is not up".to_owned();
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why });
     }
+    let mut load = Load::of(step.state, to);
+    for (other, token) in displaced {
+        super::package::check_maintenance(step, other)?;
+        let owner = current(step, other, *token)?;
+        if owner.node != to || owner.moving_to.is_some() || owner.gives_way.is_some() {
+            return Err(Rejected::Invalid(format!("package '{other}' is already moving; try again")));
+        }
+        load.take(other);
+    }
     // Another move may have occupied the target since this one was planned.
     if step.state.level >= Level::THIRD
-        && let Err(obstacle) = Load::of(step.state, to).bears(step.package(package)?, step.state.capacities.get(&to))
+        && let Err(obstacle) = load.bears(step.package(package)?, step.state.capacities.get(&to))
     {
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why: format!("it {obstacle}") });
     }
     if let Some(owner) = &mut step.package_mut(package)?.owner {
         owner.moving_to = Some(Switchover { to, why: why.clipped() });
     }
-    step.record(NewEvent::new("moving", why.clone()).package(package).node(Some(name)));
+    step.record(NewEvent::new("moving", why.clone()).package(package).node(Some(name.clone())));
+    for (other, token) in displaced {
+        give_way(step, other, *token, &Reason::GivesWay { to: package.clone(), node: name.clone() })?;
+    }
     Ok(Reply::Done)
 }
 

@@ -2,10 +2,11 @@
 
 use super::package::{check_definition, check_maintenance, store};
 use super::step::{NewEvent, Step, clip};
-use crate::engine::dependencies::bases;
+use crate::engine::dependencies::{bases, lack};
 use crate::engine::everywhere::LocalHealth;
+use crate::engine::placement::{Barred, place};
 use crate::engine::rollout::{Progress, Rollout, Target, Undo};
-use crate::engine::state::{PackageEntry, Phase};
+use crate::engine::state::{Desired, Eligibility, PackageEntry, Phase};
 use crate::engine::supervisor::Grounds;
 use crate::engine::{Level, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::text::same_resources;
@@ -24,7 +25,7 @@ pub(super) fn origin(state: &State, package: &PackageName) -> Result<Option<Orig
     let runs_nowhere = |progress: &&Progress| entry.owner.is_none() && progress.pending == [Target::Owner];
     let Some(progress) = state.rollout_progress(package).filter(|progress| !runs_nowhere(progress)) else {
         let exempt = state.containment.get(package).map(|known| known.exempt.clone()).unwrap_or_default();
-        let undo = is_healthy(entry).then(|| Undo { eligibility: entry.eligibility.clone(), exempt });
+        let undo = is_healthy(state, entry).then(|| Undo { eligibility: entry.eligibility.clone(), exempt });
         return Ok(Some(Origin { from: entry.definition.clone(), undo }));
     };
     if state.maintenance.of(package).is_none() || progress.is_stopped || !progress.done.is_empty() {
@@ -38,9 +39,27 @@ fn is_running(entry: &PackageEntry) -> bool {
 }
 
 /// Whether the current definition works, and is therefore worth restoring if an update fails.
-fn is_healthy(entry: &PackageEntry) -> bool {
+fn is_healthy(state: &State, entry: &PackageEntry) -> bool {
     let has_copy = entry.every_node.values().any(|report| report.condition == LocalHealth::Well);
-    is_running(entry) && (has_copy || entry.definition.on(On::EveryNode).next().is_none())
+    (is_running(entry) || is_restarting(state, entry))
+        && (has_copy || entry.definition.on(On::EveryNode).next().is_none())
+}
+
+/// Whether a package that has run is down only for a switchover or a failover, its own or that of a dependency. From level 5 on.
+fn is_restarting(state: &State, entry: &PackageEntry) -> bool {
+    let is_placeable = |one: &PackageEntry| {
+        let name = &one.definition.name;
+        let is_blocked = state.maintenance.of(name).is_some() || state.fence_wait(name).is_some();
+        let awaits_base = lack(state, one).is_some() && one.eligibility.values().any(|it| *it == Eligibility::Eligible);
+        !is_blocked && (awaits_base || !place(state, one, &Barred::default()).candidates.is_empty())
+    };
+    let will_run = |one: &PackageEntry| {
+        one.desired == Desired::Running && one.failing_since.is_none() && (one.owner.is_some() || is_placeable(one))
+    };
+    state.level >= Level::FIFTH
+        && state.standalone_wait().is_none()
+        && state.evidence.get(&entry.definition.name).is_some_and(|evidence| !evidence.ran.is_empty())
+        && bases(state, entry).into_iter().chain([entry]).all(will_run)
 }
 
 pub(super) fn restart(step: &mut Step, package: &PackageName) -> Result<Reply, Rejected> {
@@ -61,7 +80,7 @@ pub(super) fn begin(step: &mut Step, Origin { from, undo }: Origin, is_restart: 
     let (state, package) = (&mut *step.state, from.name.clone());
     let missed = state.rollouts.remove(&package).map(|last| last.missed).unwrap_or_default();
     let Some(entry) = state.packages.get(&package) else { return };
-    let pending = targets(state, entry, &from, is_restart);
+    let pending = targets(state, entry, &from, is_restart, undo.is_some());
     if pending.is_empty() && missed.is_empty() {
         return;
     }
@@ -73,8 +92,8 @@ pub(super) fn begin(step: &mut Step, Origin { from, undo }: Origin, is_restart: 
     state.rollouts.insert(package, rollout);
 }
 
-/// The supervisors that have something to start, stop or verify.
-fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool) -> Vec<Target> {
+/// The supervisors that have something to start, stop or verify. An update that can be undone also waits for the next owner.
+fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool, can_undo: bool) -> Vec<Target> {
     let new = &entry.definition;
     let is_affected = |on: On| {
         let same_checks = from.on(on).map(|resource| &resource.check).eq(new.on(on).map(|resource| &resource.check));
@@ -87,7 +106,7 @@ fn targets(state: &State, entry: &PackageEntry, from: &Package, is_restart: bool
     let nodes = new.nodes.iter().filter_map(|name| state.node_named(name));
     let nodes = nodes.filter(|node| runs_copy(state, entry, *node) && is_affected(On::EveryNode));
     let mut targets: Vec<Target> = nodes.map(Target::Node).collect();
-    if entry.owner.is_some() && is_affected(On::Owner) {
+    if (entry.owner.is_some() || (can_undo && state.level >= Level::FIFTH)) && is_affected(On::Owner) {
         // A service that becomes an every-node resource has to release its ports first.
         let is_converted =
             from.on(On::Owner).any(|was| new.on(On::EveryNode).any(|is| is.name == was.name && !is.is_replicated()));

@@ -3,11 +3,12 @@
 use super::{Decision, Draft, Observations, Plan, Step};
 use crate::engine::dependencies::{companions, is_leaving, priority, stranded};
 use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::placement::{Candidate, Obstacle, Placement, unreached};
+use crate::engine::occupancy::Occupancy;
+use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, unreached};
 use crate::engine::reason::Reason;
 use crate::engine::retry::is_over;
 use crate::engine::state::{Ownership, PackageEntry, Phase, State};
-use crate::engine::{Command, NodeId, WallMillis};
+use crate::engine::{Command, NodeId, Token, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// The minimum time that a package stays on a node before a failback.
@@ -89,13 +90,12 @@ pub(super) fn preempt<'s>(
     placement: &Placement,
     plan: &mut Plan,
 ) -> Option<String> {
-    let crowded = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Apart { .. } | Obstacle::Full { .. });
-    let full = placement.ruled_out.iter().filter(|ruled| crowded(&ruled.obstacle));
+    let full = placement.ruled_out.iter().filter(is_crowded);
     let (state, priority) = (draft.state, |name: &PackageName| state_priority(draft.state, name));
     let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
         let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
         let is_ready = draft.preflight().can_start(entry, node).is_ok();
-        Some((ruled, node, choose_victims(draft, entry, node).filter(|_| is_ready)?))
+        Some((ruled, node, choose_victims(state, &draft.occupancy, entry, node).filter(|_| is_ready)?))
     });
     // Prefer the node whose victims have the lowest priority, and then the one with the fewest.
     let cost = |(_, _, victims): &(_, _, Vec<(&PackageName, _)>)| {
@@ -122,6 +122,27 @@ pub(super) fn preempt<'s>(
     Some(format!("{who} to free capacity on {}", ruled.name))
 }
 
+fn is_crowded(ruled: &&Ruled) -> bool {
+    matches!(ruled.obstacle, Obstacle::Apart { .. } | Obstacle::Full { .. })
+}
+
+/// The first standby, or `to`, on which a running package would fit if it displaced less important ones, and those packages.
+pub(crate) fn displacement<'s>(
+    state: &'s State,
+    occupancy: &Occupancy<'s>,
+    entry: &PackageEntry,
+    placement: &Placement,
+    to: Option<&NodeName>,
+) -> Option<(NodeId, Vec<(PackageName, Token)>)> {
+    let owner = entry.owner.as_ref()?.node;
+    let full = placement.ruled_out.iter().filter(is_crowded).filter(|ruled| to.is_none_or(|to| *to == ruled.name));
+    full.filter_map(|ruled| state.node_named(&ruled.name)).filter(|node| *node != owner).find_map(|node| {
+        let victims = choose_victims(state, occupancy, entry, node)?;
+        let is_settled = !victims.is_empty() && victims.iter().all(|(_, owner)| owner.moving_to.is_none());
+        is_settled.then(|| (node, victims.iter().map(|(name, owner)| ((*name).clone(), owner.token)).collect()))
+    })
+}
+
 fn state_priority(state: &State, name: &PackageName) -> i32 {
     state.packages.get(name).map_or(0, |entry| priority(state, entry))
 }
@@ -129,20 +150,22 @@ fn state_priority(state: &State, name: &PackageName) -> i32 {
 /// A minimal set of lower-priority packages that must stop for `entry` to fit on `node`, least important first. Returns
 /// `None` if stopping all of them is not enough.
 fn choose_victims<'s>(
-    draft: &Draft<'s>,
+    state: &'s State,
+    occupancy: &Occupancy<'s>,
     entry: &PackageEntry,
     node: NodeId,
 ) -> Option<Vec<(&'s PackageName, &'s Ownership)>> {
-    let (own, rank) = (&entry.definition.name, |entry: &PackageEntry| priority(draft.state, entry));
-    let mut without = draft.occupancy.on(node).clone();
-    let capacities = draft.state.capacities.get(&node);
+    let own = &entry.definition.name;
+    let rank = |entry: &PackageEntry| priority(state, entry);
+    let mut without = occupancy.on(node).clone();
+    let capacities = state.capacities.get(&node);
     let yields = |(name, other): &(&PackageName, &PackageEntry)| {
-        rank(other) < rank(entry) && draft.state.maintenance.of(name).is_none()
+        rank(other) < rank(entry) && state.maintenance.of(name).is_none()
     };
     let mut there: Vec<_> = without.others(own).filter(yields).collect();
     // Packages that are leaving anyway free their capacity without preemption.
     there.retain(|(name, other)| {
-        let leaves = is_leaving(draft.state, other);
+        let leaves = is_leaving(state, other);
         if leaves {
             without.take(name);
         }

@@ -196,6 +196,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportProbes { .. }
         | Command::ReportHooks { .. }
         | Command::ReportPowerTest { .. }
+        | Command::MoveDisplacing { .. }
         | Command::ReportPeers { .. }
         | Command::ReportService { .. }
         | Command::SetTwoNode { .. }

@@ -18,6 +18,7 @@ mod level;
 mod membership;
 mod packages;
 
+pub(crate) use constraints::displacement;
 pub use decision::{ChangeStep, Decision, Note, Plan, Step, Waits};
 
 use std::cmp::Reverse;

@@ -8,14 +8,14 @@ use super::constraints::preempt;
 use super::{Decision, Draft, ENDING_LASTS, FAILURE_LASTS, Note, Observations, Plan, Step};
 use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
-use crate::engine::everywhere::{LocalHealth, condition, first_start};
+use crate::engine::everywhere::{LocalHealth, condition, first_start, is_in_transition};
 use crate::engine::occupancy::Load;
 use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, no_ping, stays, unreached};
 use crate::engine::preflight::is_reserved;
 use crate::engine::reason::{Reason, unheard};
 use crate::engine::replication::Group;
 use crate::engine::retry::{Failures, is_over};
-use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
+use crate::engine::state::{Desired, Eligibility, Ownership, PackageEntry, State};
 use crate::engine::{Command, Level, NodeId, SessionId, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, Preference};
 
@@ -234,8 +234,20 @@ enum MoveCause {
 
 fn move_cause(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<MoveCause> {
     let leaves = stays(state, owner.node).err().map(MoveCause::Leaves);
-    let together = std::iter::once(entry).chain(companions(state, entry));
-    leaves.or_else(|| together.into_iter().find_map(|one| unreached(state, one, owner.node)).map(MoveCause::Unreached))
+    let node = owner.node;
+    let unless_planned = |one: &PackageEntry, is_planned: bool| {
+        if is_planned {
+            no_link(state, one, node).or_else(|| no_ping(state, one, node))
+        } else {
+            unreached(state, one, node)
+        }
+    };
+    // An update moves a package away before it restarts every-node resources, but not when it only adds them.
+    let is_added =
+        condition(entry, node) == Some(LocalHealth::Coming) && state.rollout_progress(&entry.definition.name).is_some();
+    let of_companions =
+        || companions(state, entry).into_iter().find_map(|one| unless_planned(one, is_in_transition(state, one, node)));
+    leaves.or_else(|| unless_planned(entry, is_added).or_else(of_companions).map(MoveCause::Unreached))
 }
 
 /// Cancels the shutdown announcements of nodes that are still up after [`ENDING_LASTS`].
@@ -256,6 +268,7 @@ pub(super) fn cancel_stale_shutdowns(state: &State, seen: &Observations, plan: &
 pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     let mut present = draft.occupancy.clone();
+    let departing = departing(state);
     let leaving = |(_, entry): &(_, &PackageEntry)| entry.owner.is_some() && is_leaving(state, entry);
     let unsettled = draft.wanted().into_iter().filter(|one| one.1.owner.is_none() || leaving(one));
     let unsettled: Vec<_> = unsettled.collect();
@@ -301,7 +314,8 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             }
             Some(to) => {
                 draft.occupancy.put(entry, to.node);
-                if present.on(to.node).bears(entry, state.capacities.get(&to.node)).is_ok() {
+                let is_separate = departing.get(&to.node).is_none_or(|load| load.bears(entry, None).is_ok());
+                if is_separate && present.on(to.node).bears(entry, state.capacities.get(&to.node)).is_ok() {
                     present.put(entry, to.node);
                     plan.decisions.push(assign(name, entry, to, last_primary == Some(to.node)));
                 } else {
@@ -315,6 +329,19 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             }
         }
     }
+}
+
+/// The packages that still run on each node, although they no longer count towards its load.
+fn departing(state: &State) -> BTreeMap<NodeId, Load<'_>> {
+    let mut all: BTreeMap<NodeId, Load<'_>> = BTreeMap::new();
+    for entry in state.packages.values() {
+        if let Some(owner) =
+            entry.owner.as_ref().filter(|it| it.moving_to.is_some() || entry.desired == Desired::Halted)
+        {
+            all.entry(owner.node).or_default().put(entry);
+        }
+    }
+    all
 }
 
 /// Whether a package that was already waiting for capacity leaves it to one that may have to return. A failover does not wait.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::engine::dependencies::{lack, parted, stops_first};
 use crate::engine::placement::{Barred, eligible, place, unreached};
+use crate::engine::reason::Reason;
 use crate::engine::rollout::{self, Stage, Target};
 use crate::engine::state::{Desired, Eligibility, PackageEntry, State};
 use crate::engine::{LogIndex, NodeId, SessionId, Token};
@@ -153,9 +154,18 @@ fn in_maintenance(state: &State, entry: &PackageEntry) -> bool {
     state.maintenance.of(&entry.definition.name).is_some()
 }
 
-/// [`reason_to_stop`], deferred until the package's dependents have stopped.
+/// [`reason_to_stop`], deferred until the package's dependents, and the packages that it displaces, have stopped.
 fn reason_to_yield(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
-    reason_to_stop(state, node, entry).filter(|_| stops_first(state, entry).is_none())
+    reason_to_stop(state, node, entry)
+        .filter(|_| stops_first(state, entry).is_none() && !is_target_occupied(state, entry))
+}
+
+/// Whether a package that gives way to this one still runs on the target of its move.
+fn is_target_occupied(state: &State, entry: &PackageEntry) -> bool {
+    let Some(switch) = entry.owner.as_ref().and_then(|owner| owner.moving_to.as_ref()) else { return false };
+    let mut others = state.packages.values().filter_map(|other| other.owner.as_ref()).filter(|it| it.node == switch.to);
+    entry.desired == Desired::Running
+        && others.any(|it| matches!(&it.gives_way, Some(Reason::GivesWay { to, .. }) if *to == entry.definition.name))
 }
 
 /// Why the owner must stop the package, including because of unmet dependencies.

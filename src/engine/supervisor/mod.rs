@@ -31,7 +31,9 @@ mod transitions;
 mod update;
 
 pub(crate) use self::duty::why_stopped;
-pub(crate) use self::external::{UnitActivity, UnitCheck};
+#[doc(hidden)]
+pub use self::external::UnitActivity;
+pub(crate) use self::external::UnitCheck;
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;
 pub use health::Finding;

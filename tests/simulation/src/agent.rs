@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use openraft::AsyncRuntime;
-use pkgctl::agent::platform::{Platform, SessionRecord};
+use pkgctl::agent::platform::{Audit, Platform, SessionRecord};
 use pkgctl::agent::{Agent, Parts};
 use pkgctl::engine::fence::call::FenceSaid;
 use pkgctl::engine::replication::Observation;
@@ -16,13 +16,16 @@ use pkgctl::engine::state::DatagramKey;
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
 use pkgctl::package::{PackageName, Question};
 use pkgctl::raft::{Consensus, DiskTime, Identity, Options, PeerCall, PeerError, Peers, StartError};
+use pkgctl::resource::inspector::Inspector;
 use pkgctl::resource::replica::Request;
-use pkgctl::resource::{Credentials, Trouble};
+use pkgctl::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 use crate::disk::DiskFault;
+use crate::inspector::SimInspector;
 use crate::link;
 use crate::machine::Machine;
 use crate::pair::device;
+use crate::plant::Plant;
 use crate::process::Process;
 use crate::replicated::controller;
 use crate::rt::HostRt;
@@ -43,6 +46,7 @@ const HEALTH_INTERVAL_NS: u64 = 700_000_000;
 pub struct SimPlatform {
     world: Arc<World>,
     machine: Arc<Machine>,
+    inspector: Option<Arc<SimInspector>>,
 }
 
 impl Platform for SimPlatform {
@@ -116,6 +120,25 @@ impl Platform for SimPlatform {
 
     async fn has_room(&self) -> bool {
         self.machine.disk.trouble() != DiskFault::Full
+    }
+
+    fn inspector(&self) -> Option<&dyn Inspector> {
+        Some(&**self.inspector.as_ref()?)
+    }
+
+    /// Runs a hook, whose arguments are its package and its role.
+    async fn run_uncontained(&self, command: &ProgramSpec, _within: Duration) -> Result<Ran, Trouble> {
+        let [_, package, role] = &command.command[..] else { return Err(Trouble::Failed("not a hook".to_owned())) };
+        let previous = self.machine.kernel().last_hooks.get(package).cloned();
+        if !self.world.has(Plant::SkipsDemotion) || previous.as_deref() != Some("owner") {
+            self.machine.kernel().last_hooks.insert(package.clone(), role.clone());
+        }
+        HostRt::sleep(self.world.pause(1_000, 200_000)).await;
+        Ok(Ran { code: Some(0), how: "exit code 0".to_owned(), said: String::new() })
+    }
+
+    fn audit(&self) -> Audit {
+        if self.world.has(Plant::MissesDependents) { Audit::WithoutRelatedPackages } else { Audit::On }
     }
 
     fn turned(&self, _status: &str) {}
@@ -232,7 +255,11 @@ async fn run_agent(
         me: identity.node,
         name: machine.name.clone(),
         address: machine.address,
-        platform: SimPlatform { world: world.clone(), machine: machine.clone() },
+        platform: SimPlatform {
+            world: world.clone(),
+            machine: machine.clone(),
+            inspector: world.has_inspectors.then(|| Arc::new(SimInspector::new(machine.clone()))),
+        },
         peers,
         consensus: consensus.clone(),
         keeper: link::open(machine.clone()),

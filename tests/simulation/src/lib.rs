@@ -10,6 +10,7 @@
 //! - [`setup`], [`storm`], [`clients`], [`keys`], [`members`]: cluster creation, random faults and workloads.
 //! - [`check`]: the invariants.
 //! - [`routine`]: planned operations without faults.
+//! - [`overlap`]: operations that overlap each other and faults, with hooks, which need the [`inspector`].
 //! - [`replicated`]: a replicated database under faults.
 //! - [`tolerance`]: node failures during membership changes.
 //! - [`pair`]: two-node mode under faults.
@@ -24,6 +25,7 @@ pub mod clients;
 pub mod clock;
 pub mod disk;
 pub mod guard;
+pub mod inspector;
 pub mod keeper;
 pub mod kernel;
 pub mod keys;
@@ -31,6 +33,7 @@ pub mod link;
 pub mod machine;
 pub mod members;
 pub mod net;
+pub mod overlap;
 pub mod pair;
 pub mod plant;
 pub mod process;

@@ -40,6 +40,9 @@ struct Args {
     /// Run routine operations instead of faults
     #[arg(long, conflicts_with_all = ["plot", "tunes"])]
     routine: bool,
+    /// Run operations that overlap each other and faults
+    #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "replicated", "tolerance", "pair"])]
+    overlap: bool,
     /// Run the faults against a replicated database
     #[arg(long, conflicts_with_all = ["plot", "tunes", "routine"])]
     replicated: bool,
@@ -73,8 +76,8 @@ fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let jobs = if args.log { 1 } else { args.jobs.unwrap_or(cores).max(1) };
     let (next, total) = (AtomicU64::new(args.first), Mutex::new(Total::default()));
-    let Args { plant, plot, tunes, routine, replicated, tolerance, pair, log, .. } = args;
-    let options = Options { plant, plot, tunes, routine, replicated, tolerance, pair, log };
+    let Args { plant, plot, tunes, routine, overlap, replicated, tolerance, pair, log, .. } = args;
+    let options = Options { plant, plot, tunes, routine, overlap, replicated, tolerance, pair, log };
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {

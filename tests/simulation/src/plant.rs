@@ -50,6 +50,16 @@ pub enum Plant {
     RaftOnlyTolerance,
     /// An operator confirms that a partitioned node is off without powering it off. Only `--pair` finds it.
     FalseConfirmation,
+    /// An agent visits a changed package, but not the packages that depend on it. This and the following need `--overlap`.
+    MissesDependents,
+    /// A drain also moves the packages of other nodes.
+    DrainsTooMuch,
+    /// A package is halted for its update, which then cannot be rolled back.
+    HaltsForUpdate,
+    /// Definitions lose their `apart_from`.
+    IgnoresSeparation,
+    /// The hook of a former owner does not run.
+    SkipsDemotion,
 }
 
 impl Plant {
@@ -74,6 +84,11 @@ impl Plant {
             Self::Untied,
             Self::RaftOnlyTolerance,
             Self::FalseConfirmation,
+            Self::MissesDependents,
+            Self::DrainsTooMuch,
+            Self::HaltsForUpdate,
+            Self::IgnoresSeparation,
+            Self::SkipsDemotion,
         ];
         Rule::ALL.into_iter().map(Self::Rule).chain(others).collect()
     }

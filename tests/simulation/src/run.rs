@@ -37,6 +37,8 @@ pub struct Options {
     pub tunes: bool,
     /// Whether [`crate::routine`] operations replace the storms.
     pub routine: bool,
+    /// Whether [`crate::overlap`]ping operations replace the storms.
+    pub overlap: bool,
     /// Whether the storms hit a [`crate::replicated`] database instead of the usual packages.
     pub replicated: bool,
     /// Whether the check of the reported [`crate::tolerance`] replaces the storms.
@@ -51,12 +53,13 @@ impl Options {
     /// The command that replays a seed with these options and a full log.
     pub fn replay_command(self, seed: u64) -> String {
         // Destructure every field, so that a new option cannot be forgotten.
-        let Self { plant, plot, tunes, routine, replicated, tolerance, pair, log: _ } = self;
+        let Self { plant, plot, tunes, routine, overlap, replicated, tolerance, pair, log: _ } = self;
         let mut words = format!("cargo run --release -p pkgctl-sim -- --seeds 1 --first {seed}");
         words.extend(plant.map(|plant| format!(" --plant {plant}")));
         words.extend(plot.map(|plot| format!(" --plot {plot}")));
         words.extend(tunes.then_some(" --tunes"));
         words.extend(routine.then_some(" --routine"));
+        words.extend(overlap.then_some(" --overlap"));
         words.extend(replicated.then_some(" --replicated"));
         words.extend(tolerance.then_some(" --tolerance"));
         words.extend(pair.then_some(" --pair"));
@@ -166,9 +169,13 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
         Err(error) => return Outcome { failure: Some(format!("no scratch directory: {error}")), ..Outcome::default() },
     };
     let trace = Trace::new(options.log);
-    let world = Arc::new(World::new(&mut chance, trace, options.plant, shape.profile, scratch.path()));
+    let mut world = World::new(&mut chance, trace, options.plant, shape.profile, scratch.path());
+    world.has_inspectors = options.overlap;
+    let world = Arc::new(world);
     let count = if options.tolerance {
         crate::tolerance::MACHINES
+    } else if options.overlap {
+        crate::overlap::MACHINES
     } else if options.pair {
         pair::MACHINES
     } else {
@@ -192,6 +199,8 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
         let scenario = async {
             if options.routine {
                 crate::routine::play(&world, shape.members).await
+            } else if options.overlap {
+                crate::overlap::play(&world).await
             } else if options.tolerance {
                 crate::tolerance::play(&world).await
             } else if options.pair {

@@ -59,6 +59,8 @@ pub struct World {
     pub writes: Writes,
     pub devices: Devices,
     pub plant: Option<Plant>,
+    /// Whether agents inspect their resources and run hooks.
+    pub has_inspectors: bool,
     /// The initial timing profile.
     pub profile: Profile,
     fault_rates: Mutex<FaultRates>,
@@ -102,6 +104,7 @@ impl World {
             writes: Writes::default(),
             devices: Devices::default(),
             plant,
+            has_inspectors: false,
             profile,
             fault_rates: Mutex::default(),
             machines: OnceLock::new(),

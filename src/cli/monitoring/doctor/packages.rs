@@ -15,7 +15,11 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     for view in active(&survey.status).filter(|_| !survey.status.stale) {
         let name = &view.name;
         if view.is_missed() || view.state == StateWord::Halted {
-            let remedy = format!("see `pkgctl status {name}` and `pkgctl logs {name}`");
+            let remedy = if view.state == StateWord::Halted && view.nodes.iter().all(|node| !node.permitted) {
+                format!("start it with `pkgctl run {name}`")
+            } else {
+                format!("see `pkgctl status {name}` and `pkgctl logs {name}`")
+            };
             findings.push(Finding::problem("package", format!("'{name}' is {}", view.headline()), remedy));
         }
         findings.extend(placement(survey, view));
@@ -55,10 +59,15 @@ fn standbys(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     let can_take_over = survey.two_node.on && survey.cluster.nodes.iter().all(|node| node.voter);
     // The loss of quorum is reported once, not for every package.
-    for (lost, forecast) in survey.losses.iter().filter(|(_, forecast)| forecast.majority || can_take_over) {
-        for stranded in forecast.packages.iter().filter(|package| package.to.is_none()) {
+    for (lost, loss) in survey.losses.iter().filter(|(_, loss)| loss.forecast.majority || can_take_over) {
+        for stranded in loss.forecast.packages.iter().filter(|package| package.to.is_none()) {
             let name = &stranded.package;
             let message = format!("'{name}' would run nowhere if {lost} failed: {}", stranded.why);
+            if loss.outranked.contains(name) {
+                let remedy = "this follows from its `apart_from` and `priority`; add a node if it must keep running";
+                findings.push(Finding::advice("standby", message, remedy));
+                continue;
+            }
             let remedy = format!(
                 "see `pkgctl why {name}`; re-enable its nodes with `pkgctl run {name}`, list another node with \
                  `pkgctl edit {name}`, or raise a capacity with `pkgctl node set`"

@@ -12,7 +12,7 @@ use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceTest, FenceV
 use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
-use crate::engine::forecast::Forecast;
+use crate::engine::forecast::Prediction;
 use crate::engine::placement::readiness::ReadinessView;
 use crate::engine::replication::ReplicaView;
 use crate::engine::state::Desired;
@@ -31,7 +31,7 @@ pub(super) struct Survey {
     pub maintenance: Vec<WorkedOn>,
     pub fences: Vec<FenceView>,
     /// The effect of losing each node that owns a package.
-    pub losses: BTreeMap<NodeName, Forecast>,
+    pub losses: BTreeMap<NodeName, Prediction>,
     /// The live check of each package that should be running.
     pub checks: BTreeMap<PackageName, Vec<Examined>>,
     /// The `apart_from` setting of each package that should be running.
@@ -56,8 +56,12 @@ impl Survey {
         let cluster = cluster.ok_or_else(|| Finding::problem("cluster", "there is no cluster", outside(&status)))?;
         let mut gaps = Vec::new();
         let nodes = get(client, &format!("/v1/diagnostics?logs={logs}"), "the nodes", &mut gaps).await;
-        let (mut maintenance, mut fences, mut replicas) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut losses, mut checks, mut apart_from) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut maintenance = Vec::new();
+        let mut fences = Vec::new();
+        let mut replicas = Vec::new();
+        let mut losses = BTreeMap::new();
+        let mut checks = BTreeMap::new();
+        let mut apart_from = BTreeMap::new();
         let mut verdicts = Vec::new();
         if !status.stale {
             match client.get_if_any("/v1/readiness").await {

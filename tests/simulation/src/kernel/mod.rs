@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use pkgctl::keeper::protocol::Place;
 use pkgctl::package::PackageName;
+use pkgctl::resource::instance::Instance;
 
 use self::element::Element;
 use self::leash::Leash;
@@ -30,6 +31,10 @@ pub struct Kernel {
     pub broken: BTreeSet<PackageName>,
     /// The controller of the replicated resource, while it runs.
     pub controller: Option<Arc<Controller>>,
+    /// The instances that the agent has saved in the run directory.
+    pub saved_instances: Vec<Instance>,
+    /// The role of each package's last hook.
+    pub last_hooks: BTreeMap<String, String>,
 }
 
 /// A program that no machine can execute.

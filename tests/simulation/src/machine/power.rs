@@ -56,6 +56,8 @@ impl Machine {
         self.end_acts(world);
         self.running().frozen = false;
         self.running().session = None;
+        self.kernel().saved_instances.clear();
+        self.kernel().last_hooks.clear();
         let mut chance = world.fork_random();
         if let Err(error) = self.disk.lose(&self.dir, &mut chance) {
             world.broken(format!("the simulated disk of n{} does not work: {error}", self.index + 1));

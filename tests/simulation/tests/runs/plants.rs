@@ -89,6 +89,21 @@ fn a_primary_that_stops_waiting_early_or_outlives_its_anchor_is_found() {
     }
 }
 
+#[test]
+fn each_check_of_overlapping_operations_finds_its_bug() {
+    for (plant, expected) in [
+        (Plant::MissesDependents, "a full pass does more"),
+        (Plant::DrainsTooMuch, "was interrupted"),
+        (Plant::HaltsForUpdate, "was not rolled back"),
+        (Plant::IgnoresSeparation, "must be apart"),
+        (Plant::SkipsDemotion, "the last hook"),
+    ] {
+        let options = Options { plant: Some(plant), overlap: true, ..Options::default() };
+        let mut failures = (0..24).filter_map(|seed| run(seed, options).failure);
+        assert!(failures.any(|failure| failure.contains(expected)), "no seed finds {plant}");
+    }
+}
+
 /// Rules whose absence random faults rarely reveal, each with its plot and the first of eight seeds. Two more rules are
 /// tested only in tests/lease_model/seeded.rs, because here the agent masks them by releasing a package that it cannot
 /// start.

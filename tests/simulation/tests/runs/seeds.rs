@@ -58,6 +58,14 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
 }
 
 #[test]
+fn overlapping_operations_spare_bystanders_and_roll_back_bad_updates() {
+    let options = Options { overlap: true, ..Options::default() };
+    for seed in 0..8 {
+        assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
+    }
+}
+
+#[test]
 fn a_replicated_database_keeps_every_acknowledged_write_and_recovers() {
     let options = Options { replicated: true, ..Options::default() };
     for seed in 0..2 {
