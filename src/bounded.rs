@@ -97,10 +97,7 @@ pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
     let found = file.metadata()?;
     let size = found.is_file().then_some(found.len());
     let text = text(read_up_to(limit.bytes * ASCII_BYTES_MAX, file, limit, size)?)?;
-    match text.len() > limit.bytes {
-        true => Err(TooLarge { limit, size: Some(text.len() as u64) }.into()),
-        false => Ok(text),
-    }
+    if text.len() > limit.bytes { Err(TooLarge { limit, size: Some(text.len() as u64) }.into()) } else { Ok(text) }
 }
 
 /// Reads the next line, with its terminator converted to a line feed, or `None` at the end. An overlong line occupies

@@ -111,7 +111,9 @@ fn measure(arguments: &Arguments) -> Result<bool> {
     let peer =
         peer.and_then(|peer| peer.inspect_err(|error| eprintln!("failover: keepalived left out: {error:#}")).ok());
     let missed = report::tables(&all, arguments.check);
-    peer.iter().for_each(|peer| report::keepalived(&all, &peer.outages));
+    for peer in peer.iter() {
+        report::keepalived(&all, &peer.outages);
+    }
     report::waiting_clients(&all, peer.as_ref());
     if arguments.json {
         report::json(&all, peer.as_ref(), missed);

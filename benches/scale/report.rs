@@ -29,7 +29,9 @@ pub fn table(rows: &[Row]) -> usize {
          lost.\nIdle: agent, keeper and leashes of the node that takes most, with the packages it has."
     );
     let missed: Vec<String> = rows.iter().flat_map(|row| bounds::missed(row.packages, &row.measured)).collect();
-    missed.iter().for_each(|missed| println!("MISSED: {missed}"));
+    for missed in missed.iter() {
+        println!("MISSED: {missed}");
+    }
     missed.len()
 }
 

@@ -113,9 +113,12 @@ async fn next(agent: &Agent<HostPlatform>, target: &Target, sent_locally: LogInd
         return None;
     };
     let told = told.max(sent_locally);
-    let alerts = agent.read(|state| match target.way.tracks_incidents() {
-        true => target.choice.alerts(state.events.iter(), told),
-        false => target.choice.notices(state.events.iter(), told).into_iter().take(1).map(Alert::from).collect(),
+    let alerts = agent.read(|state| {
+        if target.way.tracks_incidents() {
+            target.choice.alerts(state.events.iter(), told)
+        } else {
+            target.choice.notices(state.events.iter(), told).into_iter().take(1).map(Alert::from).collect()
+        }
     });
     Some((alerts.last()?.notice.id, alerts))
 }

@@ -108,9 +108,10 @@ impl State {
     /// The guarantee of the resource's kind, unless an inspection contradicts it.
     pub(crate) fn guarantee(&self, entry: &PackageEntry, resource: &Resource) -> Guarantee {
         let voids = |hazard: &Hazard| hazard.resource == resource.name && hazard.class != HazardClass::Warning;
-        match self.hazards(&entry.definition.name).any(|(_, hazard)| voids(hazard)) {
-            true => Guarantee::Nothing,
-            false => entry.definition.guarantee(resource),
+        if self.hazards(&entry.definition.name).any(|(_, hazard)| voids(hazard)) {
+            Guarantee::Nothing
+        } else {
+            entry.definition.guarantee(resource)
         }
     }
 

@@ -87,9 +87,10 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
                 return Some("the every-node resources have not reported their status yet".to_owned());
             };
             let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
-            Some(match is_up && !report.resources.is_empty() && !Marker::PlannedRestart.marks(&report.note) {
-                true => "the every-node resources have only just started".to_owned(),
-                false => report.note.clone(),
+            Some(if is_up && !report.resources.is_empty() && !Marker::PlannedRestart.marks(&report.note) {
+                "the every-node resources have only just started".to_owned()
+            } else {
+                report.note.clone()
             })
         }
     }

@@ -105,7 +105,9 @@ pub(crate) fn predict(
     });
     let mut packages: Vec<PackageForecast> = changed.collect();
     if let Some(name) = unconfirmed {
-        packages.iter_mut().for_each(|one| one.why = format!("after `pkgctl fence confirm {name}`: {}", one.why));
+        for one in packages.iter_mut() {
+            one.why = format!("after `pkgctl fence confirm {name}`: {}", one.why);
+        }
     }
     let stranded = packages.iter().filter(|one| one.to.is_none()).map(|one| &one.package);
     let outranked = stranded.filter(|name| is_outranked(&simulation.state, name)).cloned().collect();

@@ -216,7 +216,9 @@ impl Incidents {
         let mut all: Vec<Incident> = self.over.into_iter().chain(open).collect();
         all.sort_by(|one, two| (one.id, &one.package).cmp(&(two.id, &two.package)));
         // Steps are reported on completion, which is not always the order in which they began.
-        all.iter_mut().for_each(|incident| incident.phases.sort_by_key(|phase| phase.began));
+        for incident in all.iter_mut() {
+            incident.phases.sort_by_key(|phase| phase.began);
+        }
         all
     }
 }
@@ -586,7 +588,9 @@ mod tests {
     /// Renders one line per incident and one per phase.
     fn render(events: &[&str]) -> Vec<String> {
         let mut incidents = Incidents::default();
-        events.iter().for_each(|line| incidents.read(&event(line)));
+        for line in events.iter() {
+            incidents.read(&event(line));
+        }
         let name = |node: &Option<NodeName>| node.as_ref().map_or("-".to_owned(), ToString::to_string);
         let mut lines = Vec::new();
         for incident in incidents.finish() {

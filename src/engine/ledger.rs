@@ -146,7 +146,9 @@ mod tests {
     /// A naive implementation of the eviction rule.
     fn drop_one(events: &mut Vec<Event>) {
         let mut counts = BTreeMap::new();
-        events.iter().for_each(|event| *counts.entry(&event.package).or_insert(0) += 1);
+        for event in events.iter() {
+            *counts.entry(&event.package).or_insert(0) += 1;
+        }
         let most = counts.values().max().unwrap();
         let oldest = events.iter().position(|event| counts[&event.package] == *most).unwrap();
         events.remove(oldest);

@@ -169,7 +169,9 @@ impl Command {
             *why = why.in_words();
         }
         if let Command::ExpireSession { moves, .. } = &mut self {
-            moves.iter_mut().for_each(|takeover| takeover.why = takeover.why.in_words());
+            for takeover in moves.iter_mut() {
+                takeover.why = takeover.why.in_words();
+            }
         }
         if let Command::Report { steps, .. } | Command::Release { steps, .. } = &mut self {
             steps.clear();

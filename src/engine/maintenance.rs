@@ -105,9 +105,8 @@ impl State {
 
     /// The names of the owners that have not confirmed the latest start or end of `--keep-running`.
     pub(crate) fn keep_running_waits_for(&self) -> BTreeSet<String> {
-        let is_awaited = |session: SessionId| match self.coverage.is_on() {
-            true => !self.coverage.is_extending(session),
-            false => self.coverage.covers(session),
+        let is_awaited = |session: SessionId| {
+            if self.coverage.is_on() { !self.coverage.is_extending(session) } else { self.coverage.covers(session) }
         };
         let owners = self.packages.values().filter_map(|entry| entry.owner.as_ref());
         owners.filter(|owner| is_awaited(owner.session)).map(|owner| self.name_of(owner.node)).collect()

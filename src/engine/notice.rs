@@ -163,9 +163,8 @@ impl Choice {
 
     /// The severity of a kind of event, if the target wants it. A recovery goes to every target that wants the problem.
     pub(crate) fn takes_kind(&self, kind: &str) -> Option<Severity> {
-        let is_chosen = |kind: &str| match self.events.is_empty() {
-            true => severity_of(kind) >= Some(self.severity),
-            false => self.events.contains(kind),
+        let is_chosen = |kind: &str| {
+            if self.events.is_empty() { severity_of(kind) >= Some(self.severity) } else { self.events.contains(kind) }
         };
         severity_of(kind).filter(|_| is_chosen(kind) || problem_of(kind).is_some_and(is_chosen))
     }

@@ -35,7 +35,9 @@ impl<'s> Occupancy<'s> {
     pub fn of(state: &'s State) -> Self {
         let mut all = Self::default();
         for entry in state.packages.values().filter(|entry| entry.desired == Desired::Running) {
-            seat(entry).into_iter().for_each(|node| all.put(entry, node));
+            for node in seat(entry).into_iter() {
+                all.put(entry, node);
+            }
         }
         all
     }

@@ -281,7 +281,9 @@ pub(super) fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -
             Some(base) => occupancy.seat(base),
             None => occupancy.seat(&entry.definition.name).or_else(|| current_node(state, entry)),
         };
-        node.into_iter().for_each(|node| occupancy.put(entry, node));
+        for node in node.into_iter() {
+            occupancy.put(entry, node);
+        }
     }
     occupancy
 }

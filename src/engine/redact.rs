@@ -42,7 +42,9 @@ impl Redactor {
             redactor.secrets.extend(secrets_of(name, value));
             redactor.add_value(name, value);
         }
-        local.iter().for_each(|value| redactor.add_setting("", value, true));
+        for value in local.iter() {
+            redactor.add_setting("", value, true);
+        }
         let nodes = state.nodes.values().map(|node| node.name.as_str());
         for name in nodes.chain(state.packages.keys().map(|name| name.as_str())) {
             redactor.secrets.remove(name);

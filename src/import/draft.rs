@@ -238,7 +238,9 @@ impl Draft {
             line(&mut text, "description", description.as_str());
         }
         line(&mut text, "nodes", nodes.clone());
-        placement.iter().for_each(|(key, value)| line(&mut text, key, value.clone()));
+        for (key, value) in placement.iter() {
+            line(&mut text, key, value.clone());
+        }
         if !lacks.is_empty() {
             let _ = writeln!(text, "# `pkgctl init` refuses this file until the next line is deleted.");
             line(&mut text, MISSING, lacks.join(", "));
@@ -278,11 +280,10 @@ impl Draft {
         };
         let lacks = self.spec.lacks.join(", ");
         let notes = problems.problems.into_iter().filter(|problem| !has_key(problem.line, UNRESOLVED)).map(|problem| {
-            let (what, why) = match has_key(problem.line, MISSING) {
-                true => {
-                    (format!("package {} needs {lacks}, which is not imported", self.name), MISSING_REMEDY.to_owned())
-                }
-                false => (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned)),
+            let (what, why) = if has_key(problem.line, MISSING) {
+                (format!("package {} needs {lacks}, which is not imported", self.name), MISSING_REMEDY.to_owned())
+            } else {
+                (problem.what, self.remedy(problem.line).map_or(problem.remedy, str::to_owned))
             };
             Note { file: problems.file.clone(), line: problem.line, outcome: ImportOutcome::ToFillIn, what, why }
         });

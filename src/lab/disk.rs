@@ -44,8 +44,9 @@ fn output_of(command: &mut Command) -> io::Result<String> {
     let name = command.get_program().display().to_string();
     let named = |why: String| io::Error::other(format!("{name}: {why}"));
     let output = command.output().map_err(|e| named(e.to_string()))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(named(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(named(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     }
 }

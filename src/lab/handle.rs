@@ -252,14 +252,15 @@ impl Lab {
         }
         let status = child.wait().map_err(io("wait for a command in a node"))?;
         let output = Output { code: status.code(), stdout: text(out), stderr: text(err) };
-        match ended.map_err(Into::into).map_err(io("wait for a command in a node"))? {
-            true => Ok(output),
-            false => Err(LabError::TimedOut {
+        if ended.map_err(Into::into).map_err(io("wait for a command in a node"))? {
+            Ok(output)
+        } else {
+            Err(LabError::TimedOut {
                 node: node.to_owned(),
                 what: argv.join(" "),
                 limit,
                 printed: output.stdout + &output.stderr,
-            }),
+            })
         }
     }
 

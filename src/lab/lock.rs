@@ -19,9 +19,10 @@ const QUEUE_LOCK: &str = "/tmp/pkgctl-lab.door";
 ///
 /// The lock is released when the result is dropped or the process exits.
 pub(super) fn acquire(is_alone: bool, waiting: impl Fn(&str) -> Result<()>) -> Result<Flock<File>> {
-    let (nonblocking, blocking) = match is_alone {
-        true => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
-        false => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
+    let (nonblocking, blocking) = if is_alone {
+        (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive)
+    } else {
+        (FlockArg::LockSharedNonblock, FlockArg::LockShared)
     };
     let _queue_lock = match Flock::lock(open(Path::new(QUEUE_LOCK))?, FlockArg::LockExclusiveNonblock) {
         Ok(queue_lock) => queue_lock,

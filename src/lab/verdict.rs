@@ -171,7 +171,9 @@ fn activities<'a>(window: &FaultWindow, probes: &[&'a Probe], lives: &'a [Life])
         }
         activity.acts.extend(acts);
     }
-    actors.values_mut().for_each(|activity| activity.acts.sort_unstable());
+    for activity in actors.values_mut() {
+        activity.acts.sort_unstable();
+    }
     actors
 }
 

@@ -134,9 +134,10 @@ impl Conflict {
 
     fn remedy(&self) -> String {
         let word = self.claim.word();
-        match self.is_nested() {
-            false => word.to_owned(),
-            true => format!("{word} that is not nested, for example mount = \"/srv/{}-data\"", self.other),
+        if !self.is_nested() {
+            word.to_owned()
+        } else {
+            format!("{word} that is not nested, for example mount = \"/srv/{}-data\"", self.other)
         }
     }
 

@@ -65,10 +65,8 @@ fn line_end(text: &str) -> usize {
 /// The end offset of the TOML string at the start of `text`. An unclosed single-line string ends with its line.
 fn string_end(text: &str, quote: char) -> usize {
     let triple: String = [quote; 3].iter().collect();
-    let (open, close, limit) = match text.starts_with(&triple) {
-        true => (3, triple.as_str(), text.len()),
-        false => (1, &triple[..1], line_end(text)),
-    };
+    let (open, close, limit) =
+        if text.starts_with(&triple) { (3, triple.as_str(), text.len()) } else { (1, &triple[..1], line_end(text)) };
     let mut at = open;
     while at < limit {
         let rest = &text[at..limit];

@@ -209,7 +209,9 @@ async fn superseded(shared: &Shared, began: &Inputs) {
 fn note_problem(shared: &Shared, last: &mut Option<String>, passed: Result<Duration>) -> Duration {
     let problem = passed.as_ref().err().map(|error| format!("{error:#}"));
     if problem != *last {
-        problem.iter().for_each(|problem| log(problem));
+        for problem in problem.iter() {
+            log(problem);
+        }
         last.clone_from(&problem);
     }
     shared.observe(|seen| seen.problem = problem);

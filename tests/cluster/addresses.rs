@@ -19,7 +19,9 @@ const SERVICE: &str = "name = \"testpkg1\"\nnodes = [\"n1\", \"n2\"]\n\n[[resour
 /// Three nodes, two of them with an interface for clients, and the package on the first.
 fn with_a_network_for_clients() -> Option<Bench> {
     let bench = Bench::founded(&["n1", "n2", "n3"])?;
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     for node in ["n1", "n2"] {
         on(&bench, node, "ip link add eth1 type veth peer name wire");
         on(&bench, node, "ip link set wire up");
@@ -61,7 +63,9 @@ fn link_loss_moves_a_package_only_if_a_standby_has_a_link() {
 fn link_loss_on_all_nodes_stops_nothing_and_does_not_prevent_failover() {
     let Some(bench) = with_a_network_for_clients() else { return };
     let (token, pid) = (bench.token(), bench.program_pid());
-    ["n1", "n2"].iter().for_each(|node| on(&bench, node, "ip link set wire down"));
+    for node in ["n1", "n2"].iter() {
+        on(&bench, node, "ip link set wire down");
+    }
     bench.until("status says that nobody reaches it", || {
         bench.ctl("n3", &["status", "testpkg1"]).contains("n1 cannot serve clients: its eth1 has no carrier")
     });

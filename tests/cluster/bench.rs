@@ -160,7 +160,9 @@ impl Bench {
     /// Starts these nodes without creating a cluster.
     pub fn bare(nodes: &[&str]) -> Option<Self> {
         let bench = Self::over(lab(nodes, agent)?, nodes);
-        nodes.iter().for_each(|node| bench.agent_up(node));
+        for node in nodes.iter() {
+            bench.agent_up(node);
+        }
         Some(bench)
     }
 

@@ -58,7 +58,9 @@ fn no_second_cluster_is_created_while_a_member_is_frozen_or_cut_off() {
     assert!(served.output().contains("not creating a cluster because one may already exist"), "{}", served.output());
     assert!(served.output().contains("cluster init --profile default"), "{}", served.output());
     bench.lab.cut("n1", Direction::Both).unwrap();
-    frozen.iter().for_each(|process| assert!(process.send(nix::sys::signal::Signal::SIGCONT).unwrap()));
+    for process in frozen.iter() {
+        assert!(process.send(nix::sys::signal::Signal::SIGCONT).unwrap());
+    }
     bench.until("it cannot be reached either", || served.output().contains(&format!("cannot reach {other}")));
     assert!(bench.ctl("n2", &["raft-status"]).contains("unconfigured"));
     bench.lab.heal("n1").unwrap();

@@ -128,7 +128,9 @@ pub(super) fn start_provider(bench: &Bench) -> Arc<Mutex<Provider>> {
          HCLOUD_ENDPOINT=http://{address}/v1\nHCLOUD_METADATA_ENDPOINT=http://{address}/hetzner\nHCLOUD_TOKEN=secret"
     );
     let copy = format!("mkdir -p /etc/pkgctl /usr/share/pkgctl; cp -r {SOURCE}/conf/cloud /usr/share/pkgctl");
-    NODES.iter().for_each(|node| on(bench, node, &format!("{copy}; echo '{settings}' >/etc/pkgctl/cloud.env")));
+    for node in NODES.iter() {
+        on(bench, node, &format!("{copy}; echo '{settings}' >/etc/pkgctl/cloud.env"));
+    }
     provider
 }
 

@@ -100,7 +100,9 @@ fn an_ocf_agent_gets_its_parameters_and_starts_despite_a_stale_pid_file() {
     if !bench.lab.privileged() {
         return test_support::skip!("the OCF agent calls su, which needs root");
     }
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     let pid = bench.lab.scratch().join("anything.pid");
     let text = format!(
         "name = \"testpkg1\"\nnodes = [\"n1\", \"n2\"]\n\n[[resource]]\nkind = \"ocf\"\nagent = \

@@ -24,7 +24,9 @@ fn directory(bench: &Bench, files: &[(&str, String)]) -> String {
     let dir = bench.lab.scratch().join("packages");
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir(&dir).unwrap();
-    files.iter().for_each(|(name, text)| fs::write(dir.join(name), text).unwrap());
+    for (name, text) in files.iter() {
+        fs::write(dir.join(name), text).unwrap();
+    }
     dir.display().to_string()
 }
 

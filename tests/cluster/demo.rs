@@ -254,7 +254,9 @@ fn a_real_node_runs_no_program_without_namespaces() {
             assert!(!output.status.success() && printed(&output).contains("namespace"), "{}", printed(&output));
             assert!(!marker.exists());
             drop(installed);
-            daemons.into_iter().for_each(|mut daemon| drop(daemon.wait()));
+            for mut daemon in daemons.into_iter() {
+                drop(daemon.wait());
+            }
         });
     }
 }

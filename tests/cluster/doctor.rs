@@ -40,7 +40,9 @@ fn expect(bench: &Bench, exit: i32, expected: &[(&str, &str)]) {
 fn doctor_finds_what_would_prevent_a_failover() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
     expect(&bench, 1, &[("problem quorum", "1 voter")]);
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     let (program, other) = (bench.lab.scratch().join("server"), bench.lab.scratch().join("other"));
     script(&program, "exec sleep 1000");
     script(&other, "exec sleep 2000");

@@ -24,7 +24,9 @@ const BY_HTTP: &str = r#"{ http = "http://127.0.0.1:8080/", every = "100ms", tim
 /// Three nodes, the service on two of them.
 fn cluster_with_check(check: &str) -> Option<Bench> {
     let bench = Bench::founded(&["n1", "n2", "n3"])?;
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     bench.run_definition(&definition(check));
     Some(bench)
 }
@@ -103,7 +105,9 @@ fn the_address_of_an_every_node_service_follows_a_healthy_node() {
 #[lab]
 fn a_service_unhealthy_everywhere_keeps_its_address_and_survives_an_agent_restart() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     let flag = |node: &str| -> PathBuf { bench.lab.scratch().join(format!("ill-on-{node}")) };
     let line = format!("! test -e {}$PKG_NODE || {{ echo no backend; exit 1; }}", flag("").display());
     bench.run_definition(&definition(&format!(

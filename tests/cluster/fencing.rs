@@ -39,7 +39,9 @@ impl Fenced {
                 return None;
             }
         };
-        ["n2", "n3", "n4", "n5"].iter().for_each(|node| bench.join(node));
+        for node in ["n2", "n3", "n4", "n5"].iter() {
+            bench.join(node);
+        }
         let fenced = Self { bench, scratch, disk };
         fenced.devices();
         fenced.bench.run_definition(&fenced.definition());
@@ -177,7 +179,9 @@ fn a_fallback_level_switches_every_outlet_off_before_any_is_switched_on() {
         return test_support::skip!("{AGENT} is not there (apt install fence-agents)");
     }
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     bench.until("the cluster supports levels", || bench.cluster()["cluster"]["level"].as_u64() >= Some(3));
     let scratch = bench.lab.scratch();
     let (agent, calls) = (scratch.join("fence_logged"), scratch.join("calls"));

@@ -50,7 +50,9 @@ fn pattern(cib: &str) -> String {
 #[lab]
 fn imported_serviceguard_and_keepalived_packages_run_and_move() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     bench.run_definition(&imported(&bench, &[("pkg.conf", serviceguard())], &["--device", "eth0"]));
     let watch = bench.watch();
     bench.answered_by(&watch, Moment::now(), "n1");

@@ -187,7 +187,9 @@ fn removing_a_node_rotates_the_key_and_the_old_key_is_rejected() {
 #[lab]
 fn key_rotation_waits_for_every_keeper_and_expires_no_lease() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     bench.run_package(&["n3", "n1"]);
     bench.wait_for_all_nodes();
     let (token, pid, watch) = (bench.token(), bench.program_pid(), bench.watch());
@@ -202,7 +204,9 @@ fn key_rotation_waits_for_every_keeper_and_expires_no_lease() {
     assert_eq!(keys, serde_json::json!({"accepted": [1, 2], "used": 1, "wanted": false}));
     assert!(bench.ctl("n2", &["cluster", "status"]).contains("sending with 1, accepting 1 and 2"));
     bench.still_answering(&watch, 100);
-    frozen.iter().for_each(|process| assert!(process.send(Signal::SIGCONT).unwrap()));
+    for process in frozen.iter() {
+        assert!(process.send(Signal::SIGCONT).unwrap());
+    }
     wait_for_only_key(&bench, 2);
     bench.still_answering(&watch, 200);
     assert_eq!((bench.token(), bench.program_pid()), (token, pid));

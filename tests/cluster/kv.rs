@@ -219,7 +219,9 @@ fn only_stale_reads_succeed_without_quorum() {
     };
     let is = |text: &str| (200, text.to_owned());
     for level in ["default", "consistent"] {
-        others.iter().for_each(|node| assert_eq!(value(node, level), is("old"), "{level} on {node}"));
+        for node in others.iter() {
+            assert_eq!(value(node, level), is("old"), "{level} on {node}");
+        }
     }
     // A follower, cut off.
     bench.lab.cut(others[0], Direction::Both).unwrap();

@@ -78,7 +78,9 @@ fn lists_show_the_results_of_transactions() {
 #[lab]
 fn loading_a_backup_restores_keys_and_previews_deletions() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     let file = |name: &str| bench.lab.scratch().join(name).display().to_string();
     let (all, part) = (file("all.kv"), file("part.kv"));
     let puts: Vec<String> = (0..200).map(|n| format!(r#"{{"put":"app/{n:03}","value":"{n}"}}"#)).collect();
@@ -121,7 +123,9 @@ fn loading_a_backup_restores_keys_and_previews_deletions() {
 #[lab]
 fn a_change_whose_agent_is_killed_before_it_answers_is_made_once() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     bench.wait_for_all_nodes();
     let alice = operator(&bench, "alice");
     bench.ctl("n2", &["kv", "set", "n", "0"]);

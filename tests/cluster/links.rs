@@ -78,7 +78,9 @@ fn where_all_nodes_lose_the_first_network_nothing_stops() {
     for node in NODES {
         assert!(!bench.lab.console(node).contains("out of service"), "{node} gave up what nobody could take");
     }
-    NODES.iter().for_each(|node| heal(&bench, node));
+    for node in NODES.iter() {
+        heal(&bench, node);
+    }
     bench.wait_for_all_nodes();
     assert_eq!((bench.owner(), bench.token(), bench.program_pid()), (owner, token, pid));
 }

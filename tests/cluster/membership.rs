@@ -35,7 +35,9 @@ pub fn session_of(bench: &Bench, name: &str) -> Value {
 #[lab]
 fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4", "n5"]) else { return };
-    ["n2", "n3", "n4", "n5"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3", "n4", "n5"].into_iter() {
+        bench.join(node);
+    }
     for node in ["n4", "n5"] {
         bench.lab.power_off(node).unwrap();
     }
@@ -56,7 +58,9 @@ fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
     });
 
     // The removal continues without n4, which stays down and is removed next.
-    frozen.iter().for_each(|process| assert!(process.send(Signal::SIGCONT).unwrap()));
+    for process in frozen.iter() {
+        assert!(process.send(Signal::SIGCONT).unwrap());
+    }
     for lost in ["n5", "n4"] {
         let said = bench.ctl("n2", &["cluster", "remove", lost]);
         assert!(said.contains("is removed"), "{said}");
@@ -78,7 +82,9 @@ fn two_lost_nodes_are_removed_in_turn_and_a_blocked_removal_reports_why() {
 #[lab]
 fn a_node_removed_while_unreachable_is_notified_and_rejoins_with_a_new_id() {
     let Some(bench) = Bench::with_short_leases(&["n1", "n2", "n3", "n4"]) else { return };
-    ["n2", "n3", "n4"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3", "n4"].into_iter() {
+        bench.join(node);
+    }
     let id = |name: &str| {
         let nodes = bench.cluster()["cluster"]["nodes"].as_array().cloned().unwrap_or_default();
         nodes.iter().find(|n| n["name"] == name).and_then(|n| n["id"].as_u64())

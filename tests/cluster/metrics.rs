@@ -48,7 +48,9 @@ fn each_fault_raises_its_alert_and_a_healthy_cluster_raises_none() {
         let frozen = bench.freeze_role("n2", "keeper");
         let since = Moment::now();
         bench.until("the stall is over", || Moment::now().since(since) >= STALL);
-        frozen.iter().for_each(|process| drop(process.send(Signal::SIGCONT)));
+        for process in frozen.iter() {
+            drop(process.send(Signal::SIGCONT));
+        }
         bench.wait_for_all_nodes();
         prometheus.firing().contains_key("PkgctlLeaseNearlyLost")
     });

@@ -110,9 +110,10 @@ fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
     let address = served(&bench, "n3");
     let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
     // Without real-time scheduling, the page shows one more warning.
-    let (healthy, degraded) = match bench.lab.realtime() {
-        true => ("the cluster tolerates one node failure", "1 warning"),
-        false => ("1 warning", "2 warnings"),
+    let (healthy, degraded) = if bench.lab.realtime() {
+        ("the cluster tolerates one node failure", "1 warning")
+    } else {
+        ("1 warning", "2 warnings")
     };
     browser.shows("#headline", &format!("The only package is running; {healthy}"));
 
@@ -217,7 +218,9 @@ fn the_web_ui_requires_its_session_secret_and_escapes_user_text() {
     let status = |headers: &[&str]| {
         let url = format!("http://127.0.0.1:{PAGE}/v1/status");
         let mut argv = vec!["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", &url];
-        headers.iter().for_each(|header| argv.extend(["-H", *header]));
+        for header in headers.iter() {
+            argv.extend(["-H", *header]);
+        }
         bench.lab.run_in("n1", &argv, PATIENCE).unwrap().stdout
     };
     let Some(browser) = Browser::open(&bench, "n1", &address) else { return };

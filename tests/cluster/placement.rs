@@ -34,7 +34,9 @@ fn owner(bench: &Bench, name: &str) -> String {
 /// Three nodes and no package.
 fn three() -> Option<Bench> {
     let bench = Bench::founded(&["n1", "n2", "n3"])?;
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     Some(bench)
 }
 

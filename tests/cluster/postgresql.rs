@@ -241,7 +241,9 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
 
     // Both are in sync when the preferred node loses its data.
     expect(pair.ctl("halt testpkg1"), 0, "halted");
-    ["n1", "n2"].iter().for_each(|node| until_copy(bench, node, "stopped", "in_sync"));
+    for node in ["n1", "n2"].iter() {
+        until_copy(bench, node, "stopped", "in_sync");
+    }
     bench.until("both servers have stopped", || pair.postmaster("n1").or(pair.postmaster("n2")).is_none());
     fs::remove_dir_all(Database::directory(lab.place("n1"))).unwrap();
     expect(pair.ctl("run testpkg1"), 0, "runs on n2");

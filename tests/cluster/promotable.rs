@@ -169,7 +169,9 @@ impl Volatile {
         let (script, file) = (dir.join("control"), dir.join("testpkg1.toml"));
         fs::write(&script, VOLATILE).unwrap();
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
-        nodes.iter().for_each(|node| fs::create_dir_all(dir.join(node)).unwrap());
+        for node in nodes.iter() {
+            fs::create_dir_all(dir.join(node)).unwrap();
+        }
         let definition = format!(
             "name = \"testpkg1\"\nnodes = {nodes:?}\n[[resource]]\nkind = \"script\"\nscript = {script:?}\n\
              replication = {mode:?}\ncheck = {{ every = \"1s\" }}\n{settings}\n"
@@ -226,7 +228,9 @@ impl Volatile {
 #[lab]
 fn a_restarted_primary_waits_for_its_successor_and_a_third_copy() {
     let Some(service) = Volatile::start(&["n1", "n2", "n3"], "async", "start_timeout = \"60s\"") else { return };
-    ["n2/hold-demote", "n3/hold-demote", "n3/hold-follow"].iter().for_each(|file| service.create(file));
+    for file in ["n2/hold-demote", "n3/hold-demote", "n3/hold-follow"].iter() {
+        service.create(file);
+    }
     service.fail_over_slowly(|| service.remove("n1/running"));
     until_copy(&service.bench, "n2", "primary", "source");
     service.assert_spares("n3");
@@ -237,7 +241,9 @@ fn a_restarted_primary_waits_for_its_successor_and_a_third_copy() {
 #[lab]
 fn a_restarted_primary_that_was_demoted_by_a_stop_spares_a_replica_that_stays_attached() {
     let Some(service) = Volatile::start(&["n1", "n2"], "async", "") else { return };
-    ["n1/demote-stops", "n2/stays-attached"].iter().for_each(|file| service.create(file));
+    for file in ["n1/demote-stops", "n2/stays-attached"].iter() {
+        service.create(file);
+    }
     service.fail_over_slowly(|| expect(ctl(&service.bench, "move testpkg1 --no-wait"), 0, ""));
     service.until_replicated_from("n2");
     service.bench.ctl("n3", &["restart", "testpkg1"]);
@@ -253,8 +259,12 @@ fn a_restarted_primary_waits_until_its_synchronous_replica_has_detached() {
     service.until_replicated_from("n2");
 
     // Intact copies that crash together do not wait for each other.
-    ["n1/durable", "n2/durable"].iter().for_each(|file| service.create(file));
-    ["n2/primary", "n1/running", "n2/running"].iter().for_each(|file| service.remove(file));
+    for file in ["n1/durable", "n2/durable"].iter() {
+        service.create(file);
+    }
+    for file in ["n2/primary", "n1/running", "n2/running"].iter() {
+        service.remove(file);
+    }
     service.bench.until("both copies run again, and one is the primary", || {
         let is_promoted = service.has("n1/primary") || service.has("n2/primary");
         is_promoted && ["n1/running", "n2/running", "n1/data", "n2/data"].iter().all(|file| service.has(file))

@@ -34,7 +34,9 @@ impl Tutorial {
         let lab = lab_of(LabSpec::new(PKGCTL, &labs))?;
         let bin = lab.scratch().join("go/bin");
         std::fs::create_dir_all(&bin).unwrap();
-        LINKS.iter().for_each(|link| std::os::unix::fs::symlink(PKGCTL, bin.join(link)).unwrap());
+        for link in LINKS.iter() {
+            std::os::unix::fs::symlink(PKGCTL, bin.join(link)).unwrap();
+        }
         let own = labs.iter().map(|node| (*node, *node));
         let line = |(name, node): (&str, &str)| format!("{} {name}\n", lab.address(node));
         let hosts = own.chain(names.iter().copied()).map(line).collect::<String>() + "127.0.0.1 localhost\n";

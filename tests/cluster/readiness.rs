@@ -100,7 +100,9 @@ fn run_and_judge(breakage: Breakage) -> Option<(bool, bool)> {
             &format!("ip address add 10.0.0.{number}/24 dev eth0; ip address add fd00::{number}/64 dev eth0 nodad"),
         );
     }
-    NODES.iter().for_each(|node| on(&bench, node, template.map_or("", |template| template.prepare)));
+    for node in NODES.iter() {
+        on(&bench, node, template.map_or("", |template| template.prepare));
+    }
     let text = fs::read_to_string(format!("{SOURCE}/pkg-templates/{name}.toml")).unwrap();
     bench.run_definition(
         &text.replacen(&format!("name = \"{name}\""), "name = \"testpkg1\"", 1).replace(", \"n3\"]", "]"),

@@ -76,7 +76,9 @@ fn owner_of(bench: &Bench, package: &str) -> String {
 
 pub(super) fn a_leading_owner_is_removed_and_replaced_under_load_and_rejoins_with_a_new_id() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3", "n4"]) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     bench.run_package(&["n1", "n2"]);
     run_sleeper(&bench, "movable", &["n3", "n2"]);
     run_sleeper(&bench, "lonely", &["n3"]);
@@ -175,7 +177,9 @@ fn removing_an_owner_moves_its_package_gracefully() {
 #[lab]
 fn a_blocked_removal_keeps_the_vote_reports_why_and_can_be_undone() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     let stubborn =
         "command = [\"/bin/sh\", \"-c\", \"trap '' TERM; while :; do sleep 1; done\"]\nstop_timeout = \"600s\"";
     run_program(&bench, "stubborn", &["n3", "n2"], stubborn);
@@ -201,7 +205,9 @@ fn a_blocked_removal_keeps_the_vote_reports_why_and_can_be_undone() {
 fn a_removal_that_needs_an_unresponsive_voter_is_rejected_before_its_session_expires() {
     // With long leases, a node is unresponsive for seconds before its session expires.
     let Some(bench) = Bench::founded_with(&["n1", "n2", "n3"], "wan", agent) else { return };
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     bench.until("n3 has a session", || !member(&bench, "n1", "n3")["session"].is_null());
     bench.lab.power_off("n3").unwrap();
     // Both the queried keeper and the leader must have noticed that n3 is down.
@@ -251,7 +257,9 @@ fn a_node_changes_its_address_by_rejoining_without_interrupting_packages() {
     let (nodes, other) = (["n1", "n2", "n3"], floating_address(50));
     let Some(lab) = lab_of(LabSpec::new(PKGCTL, &nodes).command(agent_that_moves).alias("n3", other)) else { return };
     let bench = Bench::founded_in(lab, &nodes, "vm").unwrap();
-    ["n2", "n3"].into_iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].into_iter() {
+        bench.join(node);
+    }
     bench.run_package(&["n1", "n2"]);
     let (token, pid) = (bench.token(), bench.program_pid());
     let watch = bench.watch();

@@ -58,7 +58,9 @@ impl Recorders {
             bench.lab.command_in(voter, &argv).unwrap().stdout(Stdio::piped()).spawn().unwrap()
         };
         let children = voters.iter().map(record).collect();
-        voters.iter().for_each(|voter| bench.until("datagrams are recorded", || path(voter).exists()));
+        for voter in voters.iter() {
+            bench.until("datagrams are recorded", || path(voter).exists());
+        }
         Self { children, dead, stop }
     }
 

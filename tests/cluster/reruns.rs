@@ -14,7 +14,9 @@ pub fn json(bench: &Bench, line: &str) -> (i32, Value) {
 #[lab]
 fn every_mutating_command_reports_whether_it_changed_anything() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     let scratch = bench.lab.scratch();
     std::fs::write(scratch.join("two.toml"), definition(&bench.lab, &["n1", "n2"])).unwrap();
     std::fs::write(scratch.join("three.toml"), definition(&bench.lab, &["n1", "n2", "n3"])).unwrap();

@@ -83,7 +83,9 @@ fn simultaneous_shutdown_stops_each_package_once_and_gracefully() {
 #[lab]
 fn a_node_gets_no_packages_while_its_keeper_shuts_down() {
     let Some(bench) = Bench::with_short_leases(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     let stopped = bench.lab.scratch().join("stopped");
     let slow = bench.lab.scratch().join("slow.toml");
     std::fs::write(&slow, slow_to_stop("slow", &["n1"], &stopped)).unwrap();

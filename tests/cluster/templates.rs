@@ -112,7 +112,9 @@ pub(super) fn every_template_runs_unmodified_and_moves_to_the_standby() {
             test_support::skip!("{name}: there is no {missing} here; .ci/install installs it");
             continue;
         }
-        NODES.iter().for_each(|node| on(&bench, node, prepare));
+        for node in NODES.iter() {
+            on(&bench, node, prepare);
+        }
         let file = format!("{}/pkg-templates/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         let said = bench.ctl("n3", &["init", name, "-f", &file]);
         assert!(!said.contains("may fail on"), "{said}");

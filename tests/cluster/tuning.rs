@@ -30,7 +30,9 @@ pub(super) fn changing_the_lease_duration_interrupts_nothing() {
             std::fs::read_to_string(place).is_ok_and(|word| word.trim() == profile)
         };
         bench.until("every agent has begun again", || ["n1", "n2", "n3"].into_iter().all(taken_up));
-        ["n1", "n2", "n3"].into_iter().for_each(|node| bench.agent_up(node));
+        for node in ["n1", "n2", "n3"].into_iter() {
+            bench.agent_up(node);
+        }
         bench.wait_for_all_nodes();
         bench.still_answering(&watch, 20);
     }

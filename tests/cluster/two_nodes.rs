@@ -209,7 +209,9 @@ fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
         bench.ctl("n1", &["fence", "set", node, "--unchecked", "--agent", &agent, "--action", action]);
     }
     expect(enable(), 4, "the device reports that the node is off");
-    ["n1", "n2"].iter().for_each(|node| set_power(node, "on"));
+    for node in ["n1", "n2"].iter() {
+        set_power(node, "on");
+    }
     expect(enable(), 0, "with automatic fencing");
     until_status(&bench, "n1", "survives 1 failure");
 

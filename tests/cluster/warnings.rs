@@ -59,7 +59,9 @@ fn an_address_conflict_is_reported_until_it_is_resolved() {
 #[lab]
 fn a_move_to_a_node_that_cannot_start_it_stops_nothing() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    for node in ["n2", "n3"].iter() {
+        bench.join(node);
+    }
     bench.run_package(&["n1", "n2", "n3"]);
     let token = bench.token();
     let address = format!("{}/24", floating_address(0));

@@ -61,7 +61,9 @@ fn pair_and_witness(round_trip: Duration) -> Option<Bench> {
         let timing = |node| std::fs::read_to_string(bench.lab.place(node).disk.join("var/lib/pkgctl/profile"));
         nodes.iter().all(|node| timing(node).is_ok_and(|timing| timing.contains("witness")))
     });
-    nodes.iter().for_each(|node| bench.agent_up(node));
+    for node in nodes.iter() {
+        bench.agent_up(node);
+    }
     bench.wait_for_all_nodes();
     Some(bench)
 }

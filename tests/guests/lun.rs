@@ -54,7 +54,9 @@ impl LunPath {
     pub fn to(number: u8, path: u8) -> Self {
         let target = Path::new(CONFIGFS).join("target");
         if !target.exists() {
-            ["target_core_mod", "target_core_file", "tcm_loop", "sd_mod"].iter().for_each(|module| load(module, &[]));
+            for module in ["target_core_mod", "target_core_file", "tcm_loop", "sd_mod"].iter() {
+                load(module, &[]);
+            }
             mount(Some("configfs"), CONFIGFS, Some("configfs"), MsFlags::empty(), None::<&str>).unwrap();
             // The target persists registrations here across power loss (APTPL), which IOC_PR_REGISTER requests.
             fs::create_dir_all("/var/target/pr").unwrap();

@@ -38,7 +38,9 @@ pub fn boot() -> ExitCode {
         }
         mount(Some(*kind), *at, Some(*kind), MsFlags::empty(), None::<&str>).unwrap_or_else(|e| panic!("{at}: {e}"));
     }
-    MODULES.iter().for_each(|module| load(module, &[]));
+    for module in MODULES.iter() {
+        load(module, &[]);
+    }
     let line = fs::read_to_string("/proc/cmdline").unwrap();
     let wanted = line.split_whitespace().find_map(|word| word.strip_prefix(PARAMETER)).unwrap_or_default();
     let mut command =

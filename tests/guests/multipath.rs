@@ -47,7 +47,9 @@ struct Map {
 
 impl Map {
     fn over(name: &'static str, paths: &[LunPath]) -> Self {
-        ["dm_mod", "dm_multipath", "dm_round_robin"].iter().for_each(|module| load(module, &[]));
+        for module in ["dm_mod", "dm_multipath", "dm_round_robin"].iter() {
+            load(module, &[]);
+        }
         let map = Self { name, device: Path::new("/dev/mapper").join(name) };
         dmsetup(&["create", name, "--uuid", &format!("mpath-{name}"), "--table", &table(paths)]);
         map

@@ -58,7 +58,9 @@ impl<'a> Story<'a> {
         let bench = Bench::founded_with(&["n1", "n2", "n3"], "wan", bench::agent).expect("a lab");
         assert!(bench.lab.realtime(), "pid 1's children may have SCHED_FIFO");
         let story = Self { facts, record: bench.lab.scratch().join("program.record"), bench, lun };
-        ["n2", "n3"].iter().for_each(|node| story.join(node));
+        for node in ["n2", "n3"].iter() {
+            story.join(node);
+        }
         fs::File::create(DEVICE).unwrap();
         story.attach("n1", &story.lun.first);
         story.attach("n2", &story.lun.second);

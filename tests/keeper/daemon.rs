@@ -268,7 +268,9 @@ fn programs_die_with_the_keeper_and_its_successor_resumes_no_session() {
 fn replayed(b: &mut Bench, old_nonce: pkgctl::engine::Nonce) -> crate::bench::Log {
     let mut log = crate::bench::Log { index: 0, addresses: b.log.addresses.clone(), ttl: b.log.ttl };
     let steps = [log.lease_set(), log.voter_up(1, old_nonce), log.register(1, old_nonce).1];
-    steps.iter().for_each(|step| b.agent.send(step));
+    for step in steps.iter() {
+        b.agent.send(step);
+    }
     let up = log.voter_up(1, b.agent.welcome.nonce);
     b.agent.send(&up);
     log
@@ -380,7 +382,9 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         steps.push(registered);
         for (node, agent) in (1..).zip(&mut agents) {
             agent.send(&ToKeeper::Configure(log.configuration(node)));
-            steps.iter().for_each(|step| agent.send(step));
+            for step in steps.iter() {
+                agent.send(step);
+            }
         }
         agents[0].leased(session);
         // Two voters grant the lease, so the third may not be configured yet. Its reply shows that it is.
@@ -404,7 +408,9 @@ fn three_keepers_hold_each_others_leases_and_agree_to_expire_a_frozen_one() {
         let mut agent = Agent::attach(&mut third);
         agent.send(&ToKeeper::Configure(log.configuration(3)));
         steps.push(log.voter_up(3, agent.welcome.nonce));
-        steps.iter().for_each(|step| agent.send(step));
+        for step in steps.iter() {
+            agent.send(step);
+        }
         agents[1].send(steps.last().unwrap());
         let frozen_at = boot_now();
         freeze(keepers[0].pid());

@@ -96,7 +96,9 @@ impl Scene {
             unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace for the client");
             let namespace = std::fs::File::open("/proc/thread-self/ns/net").expect("its file");
             send.send(OwnedFd::from(namespace)).expect("the test waits");
-            inbox.into_iter().for_each(|task| task());
+            for task in inbox.into_iter() {
+                task();
+            }
         });
         let client: OwnedFd = receive.recv().expect("the client's namespace");
         let scene = Self { tasks, client };

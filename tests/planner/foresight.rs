@@ -221,7 +221,9 @@ impl World {
             is_quiet = next.is_none();
             self.now = next.as_ref().map_or(self.now + QUIET, |((at, _), _)| *at);
             self.seen.wall = WallMillis(BEGINNING + self.now);
-            next.into_iter().for_each(|(_, due)| self.handle(due));
+            for (_, due) in next.into_iter() {
+                self.handle(due);
+            }
         }
         Err("it does not come to rest".to_owned())
     }

@@ -22,19 +22,21 @@ fn help_shows_usage_and_choices() {
     let fuzz = run("tests/fuzz/run", &["--help"]);
     let wanted = ["[SECONDS PER TARGET] [TARGET...]", "60 s each", "cargo install cargo-fuzz", "datagram", "leash"];
     assert_eq!(fuzz.status.code(), Some(0));
-    wanted.iter().for_each(|part| assert!(combined_output(&fuzz).contains(part), "{part}: {}", combined_output(&fuzz)));
+    for part in wanted.iter() {
+        assert!(combined_output(&fuzz).contains(part), "{part}: {}", combined_output(&fuzz));
+    }
     let guests = run("tests/guests/run", &["--help"]);
     let wanted = ["every guest", "ACCEL=tcg", "exits 77", "watchdog"];
     assert_eq!(guests.status.code(), Some(0));
-    wanted
-        .iter()
-        .for_each(|part| assert!(combined_output(&guests).contains(part), "{part}: {}", combined_output(&guests)));
+    for part in wanted.iter() {
+        assert!(combined_output(&guests).contains(part), "{part}: {}", combined_output(&guests));
+    }
     let volumes = run("tests/guests/volumes", &["--help"]);
     let wanted = ["A volume group", "ACCEL=tcg", "exits 77", "lvm2"];
     assert_eq!(volumes.status.code(), Some(0));
-    wanted
-        .iter()
-        .for_each(|part| assert!(combined_output(&volumes).contains(part), "{part}: {}", combined_output(&volumes)));
+    for part in wanted.iter() {
+        assert!(combined_output(&volumes).contains(part), "{part}: {}", combined_output(&volumes));
+    }
 }
 
 #[test]

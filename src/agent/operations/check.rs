@@ -81,9 +81,10 @@ pub(crate) async fn finding<P: Platform>(
     let has_stalled = AtomicBool::new(false);
     let seen = {
         let asked = async {
-            match target.resource.is_replicated() && check.question == Question::Own {
-                true => Ok(keeper_host.check_replica(target).await?),
-                false => check::ask(keeper_host, target, check).await,
+            if target.resource.is_replicated() && check.question == Question::Own {
+                Ok(keeper_host.check_replica(target).await?)
+            } else {
+                check::ask(keeper_host, target, check).await
             }
         };
         // The end of the leash ends the other checks.

@@ -22,10 +22,8 @@ const CURRENT_WITHIN: Duration = Duration::from_secs(1);
 impl<P: Platform> Agent<P> {
     /// The findings of each of the package's nodes. Cluster-wide conflicts are reported for every node.
     pub(crate) async fn examined(&self, package: Package) -> Vec<Examined> {
-        let package = match package.nodes.is_empty() {
-            true => self.consensus.read(|state| state.with_members(&package)),
-            false => package,
-        };
+        let package =
+            if package.nodes.is_empty() { self.consensus.read(|state| state.with_members(&package)) } else { package };
         let asked = package.nodes.iter().map(|node| async {
             let member = self.consensus.read(|state| {
                 let id = state.node_named(node)?;
@@ -53,7 +51,9 @@ impl<P: Platform> Agent<P> {
         let (mut nodes, _) = futures::future::join(futures::future::join_all(asked), current).await;
         compare_images(&mut nodes);
         let cluster_conflicts = self.consensus.read(|state| cluster_conflicts(state, &package));
-        nodes.iter_mut().for_each(|node| node.findings.extend(cluster_conflicts.iter().cloned()));
+        for node in nodes.iter_mut() {
+            node.findings.extend(cluster_conflicts.iter().cloned());
+        }
         nodes
     }
 

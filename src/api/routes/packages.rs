@@ -136,9 +136,10 @@ pub async fn show<D: Backend>(
         })
     });
     let PackageDetail { view, definition, events } = detail.ok_or(Rejected::NoSuchPackage { package })?;
-    Ok(Json(match is_admin(granted.as_ref()) {
-        true => PackageDetail { view: view.masked(), definition, events },
-        false => PackageDetail { view: view.masked(), definition: definition.masked(), events },
+    Ok(Json(if is_admin(granted.as_ref()) {
+        PackageDetail { view: view.masked(), definition, events }
+    } else {
+        PackageDetail { view: view.masked(), definition: definition.masked(), events }
     }))
 }
 

@@ -133,12 +133,13 @@ pub async fn namespace<D: Backend>(
         Ok::<_, ApiError>((resources[0].name.clone(), others))
     })?;
     backend.namespace(&package, &resource).await.map_err(ApiError::conflict)?.map(Json).ok_or_else(|| {
-        ApiError::conflict(match nodes.is_empty() {
-            true => format!("resource '{resource}' of '{package}' is not running; see `pkgctl status {package}`"),
-            false => format!(
+        ApiError::conflict(if nodes.is_empty() {
+            format!("resource '{resource}' of '{package}' is not running; see `pkgctl status {package}`")
+        } else {
+            format!(
                 "resource '{resource}' of '{package}' runs on {}, not on {me}; run the command there",
                 nodes.join(" and ")
-            ),
+            )
         })
     })
 }

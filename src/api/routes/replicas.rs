@@ -77,12 +77,13 @@ async fn check_node<D: Backend>(
     // A server that has not been adopted yet may be running, even if its node's agent is not.
     let unchecked = answer.unasked.filter(|_| !answer.stranger && (!has_served || is_up(backend, node)));
     obstacles.extend(unchecked.map(|why| format!("it cannot be checked ({why}); retry when the node responds")));
-    match obstacles.is_empty() {
-        true => Ok(()),
-        false => Err(ApiError::conflict(format!(
+    if obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::conflict(format!(
             "cannot use the database on {node}: {}; nothing was changed",
             obstacles.join("; ")
-        ))),
+        )))
     }
 }
 

@@ -274,9 +274,12 @@ fn tolerance_warnings(state: &ClusterState, local: &Local, answering: &BTreeSet<
         ));
         return all;
     }
-    let name = |id: &NodeId| match unheard.contains(id) {
-        true => format!("{} ({})", state.name_of(*id), keeper_diagnosis(state, &[*id])),
-        false => state.name_of(*id),
+    let name = |id: &NodeId| {
+        if unheard.contains(id) {
+            format!("{} ({})", state.name_of(*id), keeper_diagnosis(state, &[*id]))
+        } else {
+            state.name_of(*id)
+        }
     };
     let down = absent.iter().map(name).collect::<Vec<_>>().join(", ");
     let tolerance = Tolerance::of(state, live_voters(state, local));

@@ -50,9 +50,10 @@ impl WarningKind {
 
     pub(crate) fn of(warning: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| {
-            match matches!(kind, Self::FailoverOff | Self::AddressConflict | Self::SplitBrain) {
-                true => warning.starts_with(kind.phrase()),
-                false => warning.contains(kind.phrase()),
+            if matches!(kind, Self::FailoverOff | Self::AddressConflict | Self::SplitBrain) {
+                warning.starts_with(kind.phrase())
+            } else {
+                warning.contains(kind.phrase())
             }
         })
     }

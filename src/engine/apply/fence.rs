@@ -153,9 +153,10 @@ pub(super) fn end(step: &mut Step, node: NodeId, begun: LogIndex, outcome: &Fenc
             fencing.since = since;
             fencing.failure = Some(clip(why));
             // An operator's request is tried once and does not count against the automatic retries.
-            match fencing.by_order {
-                true => fencing.ordered = None,
-                false => fencing.failures = fencing.failures.saturating_add(1),
+            if fencing.by_order {
+                fencing.ordered = None
+            } else {
+                fencing.failures = fencing.failures.saturating_add(1)
             }
             let why = format!("{name} could not be fenced: {why}");
             step.record(NewEvent::new("fence_failed", why).node(Some(name)));

@@ -57,9 +57,10 @@ fn report_interfaces(step: &mut Step, node: NodeId, dead: &DeadInterfaces) -> Re
     }
     let why = if dead.is_empty() {
         step.state.interfaces.remove(&node);
-        match before.has_interface() {
-            true => format!("all interfaces of {name} work again"),
-            false => format!("{name} has no unanswered pings any more"),
+        if before.has_interface() {
+            format!("all interfaces of {name} work again")
+        } else {
+            format!("{name} has no unanswered pings any more")
         }
     } else {
         step.state.interfaces.insert(node, dead.clone());
@@ -82,16 +83,18 @@ fn report_conflicts(step: &mut Step, node: NodeId, reported: &ContestedAddresses
         let has = |package: &Package| addresses(package).any(|(_, held)| held == *address);
         let package = step.state.packages.values().map(|entry| &entry.definition).find(|package| has(package));
         let package = package.map(|package| package.name.clone());
-        let mut event = match reported.has(*address) {
-            true => NewEvent::new("contested", wording::address_conflict(step.state.level, address, by, &name)),
-            false => NewEvent::new("uncontested", format!("{name} no longer detects a conflict for {address}")),
+        let mut event = if reported.has(*address) {
+            NewEvent::new("contested", wording::address_conflict(step.state.level, address, by, &name))
+        } else {
+            NewEvent::new("uncontested", format!("{name} no longer detects a conflict for {address}"))
         };
         event.package = package;
         step.record(event.node(Some(name.clone())));
     }
-    match reported.is_empty() {
-        true => step.state.contested.remove(&node),
-        false => step.state.contested.insert(node, reported.clone()),
+    if reported.is_empty() {
+        step.state.contested.remove(&node)
+    } else {
+        step.state.contested.insert(node, reported.clone())
     };
     Ok(Reply::Done)
 }

@@ -226,12 +226,13 @@ impl Draft<'_> {
         if self.group.primary().is_some_and(|claim| claim.node == node) {
             return Err(format!("the copy on {} is the primary; move the package first", self.name(node)));
         }
-        match self.group.in_sync().any(|other| other != node) {
-            true => Ok(()),
-            false => Err(format!(
+        if self.group.in_sync().any(|other| other != node) {
+            Ok(())
+        } else {
+            Err(format!(
                 "the copy on {} is the only one that is in sync; wait until another copy is in sync",
                 self.name(node)
-            )),
+            ))
         }
     }
 

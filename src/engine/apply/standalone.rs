@@ -69,9 +69,10 @@ pub(super) fn check_order(step: &Step, node: NodeId, action: FenceAction) -> Res
 /// Refuses a new member that has the name of a former member not yet confirmed off.
 pub(super) fn check_no_former(step: &Step, name: &NodeName) -> Result<(), Rejected> {
     let mut unconfirmed = step.state.standalone.iter().flat_map(Standalone::unconfirmed);
-    match unconfirmed.any(|(_, former)| former.name == *name) {
-        true => Err(Rejected::FormerNode { name: name.clone() }),
-        false => Ok(()),
+    if unconfirmed.any(|(_, former)| former.name == *name) {
+        Err(Rejected::FormerNode { name: name.clone() })
+    } else {
+        Ok(())
     }
 }
 

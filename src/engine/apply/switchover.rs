@@ -30,7 +30,9 @@ pub(super) fn report_readiness(
         (Some(_), Some(_)) | (None, None) => None,
     };
     step.state.set_readiness(package, node, problem);
-    event.into_iter().for_each(|event| step.record(event.package(package).node(Some(name.clone()))));
+    for event in event.into_iter() {
+        step.record(event.package(package).node(Some(name.clone())));
+    }
     Ok(Reply::Done)
 }
 

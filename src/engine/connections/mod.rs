@@ -230,9 +230,10 @@ impl Entry {
         // A failing owner closes its sockets without reaching the clients, so it drops nothing from the list. A serving
         // owner keeps closed connections for one more sample, because it learns of its own failure slightly later. It
         // also passes on the orphans, in case it fails before their last round.
-        let kept = match owned.is_serving {
-            true => [&orphans[..], &closed(&self.last_sample)].concat(),
-            false => closed(&self.list.connections()),
+        let kept = if owned.is_serving {
+            [&orphans[..], &closed(&self.last_sample)].concat()
+        } else {
+            closed(&self.list.connections())
         };
         list.packed = List::pack(open.iter().chain(kept.iter().take(CONNECTIONS_MAX)));
         if list != *self.list {

@@ -104,7 +104,9 @@ impl Knowledge {
             }
             Learn::Step { index, facts } if index.0 == self.index.0 + 1 => {
                 self.index = index;
-                facts.into_iter().for_each(|fact| self.apply_fact(fact));
+                for fact in facts.into_iter() {
+                    self.apply_fact(fact);
+                }
                 true
             }
             Learn::Whole(_) | Learn::Step { .. } => false,

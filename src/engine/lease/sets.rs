@@ -118,7 +118,9 @@ mod tests {
     #[test]
     fn a_longer_session_that_begins_during_the_wait_prolongs_it() {
         let mut r = retirement();
-        [1, 2].into_iter().for_each(|id| r.confirm(NodeId(id), SetId(8), at(0)));
+        for id in [1, 2].into_iter() {
+            r.confirm(NodeId(id), SetId(8), at(0));
+        }
         assert!(!r.due(&state(&[400]), at(0)));
         assert!(!r.due(&state(&[400, 1500]), at(400)));
         assert!(!r.due(&state(&[400]), at(1499)), "it counts although it has ended again");
@@ -128,7 +130,9 @@ mod tests {
     #[test]
     fn a_set_that_is_gone_is_not_due() {
         let mut r = retirement();
-        [1, 2].into_iter().for_each(|id| r.confirm(NodeId(id), SetId(8), at(0)));
+        for id in [1, 2].into_iter() {
+            r.confirm(NodeId(id), SetId(8), at(0));
+        }
         assert!(!r.due(&State::default(), at(9000)));
     }
 }

@@ -37,15 +37,16 @@ fn behind(state: &State, seen: &Observations) -> Option<String> {
         return None;
     }
     let (names, release) = (names.join(", "), newest.release());
-    Some(match state.level < newest {
-        true => format!(
+    Some(if state.level < newest {
+        format!(
             "the new features of {release} are disabled until every member runs it: {names}. Install it there and \
-             restart the agent"
-        ),
-        false => format!(
+         restart the agent"
+        )
+    } else {
+        format!(
             "{names}, which cannot read this cluster's data and cannot participate; install {release} or later there \
-             and restart the agent"
-        ),
+         and restart the agent"
+        )
     })
 }
 

@@ -174,7 +174,9 @@ impl<'s> Draft<'s> {
             Some(node) => Some(node).filter(fits),
             None => self.place(entry).candidates.first().map(|candidate| candidate.node),
         };
-        node.into_iter().for_each(|node| self.occupancy.put(entry, node));
+        for node in node.into_iter() {
+            self.occupancy.put(entry, node);
+        }
     }
 
     fn wanted(&self) -> Vec<(&'s PackageName, &'s PackageEntry)> {

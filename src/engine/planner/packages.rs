@@ -136,9 +136,12 @@ pub(super) fn drain(draft: &mut Draft<'_>, plan: &mut Plan) {
             && owner.gives_way.is_none()
             && !state.ending.get(&owner.session).is_some_and(|ending| ending.stops);
         let is_drained = is_voluntary && stays(state, owner.node).is_err();
-        let passes = |to: &&Candidate| match is_drained {
-            true => draft.may_move(entry, to.node),
-            false => !is_voluntary || state.unready(name, to.node).is_none(),
+        let passes = |to: &&Candidate| {
+            if is_drained {
+                draft.may_move(entry, to.node)
+            } else {
+                !is_voluntary || state.unready(name, to.node).is_none()
+            }
         };
         let Some(to) = candidates.iter().find(passes) else {
             // From level 3 on, a drain preempts no other package. Before that, it does so only for a package without
@@ -272,7 +275,9 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
     let leaving = |(_, entry): &(_, &PackageEntry)| entry.owner.is_some() && is_leaving(state, entry);
     let unsettled = draft.wanted().into_iter().filter(|one| one.1.owner.is_none() || leaving(one));
     let unsettled: Vec<_> = unsettled.collect();
-    unsettled.iter().for_each(|(name, _)| draft.occupancy.take(name));
+    for (name, _) in unsettled.iter() {
+        draft.occupancy.take(name);
+    }
     for (name, entry) in unsettled {
         if entry.owner.is_some() {
             draft.reserve(entry);

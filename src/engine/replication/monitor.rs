@@ -307,9 +307,10 @@ fn claim(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
     let was_primary = group.stored.claim.is_some_and(|claim| claim.node == me);
     // The replicas lack what was written while the package was halted, so they must not stay in sync.
     let has_moved_ahead = group.history().final_position.is_some_and(|end| position > end);
-    let change = match is_direct && was_primary && !has_moved_ahead && group.state.level >= Level::FOURTH {
-        true => Change::Resume { binding, copy },
-        false => Change::Claim { binding, copy, dataset },
+    let change = if is_direct && was_primary && !has_moved_ahead && group.state.level >= Level::FOURTH {
+        Change::Resume { binding, copy }
+    } else {
+        Change::Claim { binding, copy, dataset }
     };
     (is_ready && !is_claimed && group.refusal(me, seen.content).is_none()).then_some(change)
 }

@@ -82,9 +82,10 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
     // Scripts and OCF agents overwrite their data without a permission (R11).
     let resyncs_itself = !group.can_rebuild;
     // PostgreSQL can safely fetch the rest of the log from a former primary. Other services might copy an empty one.
-    let source = match group.manages_files {
-        true => stored.claim,
-        false => group.primary().filter(|claim| !group.is_replaced(claim.node, group.content(claim.node))),
+    let source = if group.manages_files {
+        stored.claim
+    } else {
+        group.primary().filter(|claim| !group.is_replaced(claim.node, group.content(claim.node)))
     };
     let source = source.filter(|claim| !resyncs_itself || group.reported_role(claim.node) == Role::Primary);
     let upstream = source.filter(|claim| claim.node != me).and_then(|claim| {

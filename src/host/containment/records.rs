@@ -64,6 +64,7 @@ impl Records {
     }
 
     /// Saves until no request remains.
+    #[expect(clippy::disallowed_methods, reason = "the pause limits the rate of saves, and waits for no event")]
     pub fn save_requested(&self, instances: &Instances) {
         let mut requests = self.requests.load(Ordering::SeqCst);
         while requests > 0 {

@@ -274,9 +274,10 @@ fn add_addresses(
     }
     for (line, text, route) in instances.iter().flat_map(|instance| &instance.routes) {
         let what = format!("virtual_routes {text}");
-        match route.as_ref().is_some_and(|route| route.add_to(&mut spec.resources)) {
-            true => imported.note((file, *line), ImportOutcome::Differs, &what, Route::DIFFERS),
-            false => spec.must_resolve((file, *line), &what, Route::UNSUPPORTED),
+        if route.as_ref().is_some_and(|route| route.add_to(&mut spec.resources)) {
+            imported.note((file, *line), ImportOutcome::Differs, &what, Route::DIFFERS)
+        } else {
+            spec.must_resolve((file, *line), &what, Route::UNSUPPORTED)
         }
     }
 }

@@ -145,9 +145,10 @@ impl Tracked {
     }
 
     fn command(&self) -> Vec<String> {
-        match self.is_reversed {
-            true => shell(format!("! {}", joined(&self.script.command))),
-            false => self.script.command.clone(),
+        if self.is_reversed {
+            shell(format!("! {}", joined(&self.script.command)))
+        } else {
+            self.script.command.clone()
         }
     }
 

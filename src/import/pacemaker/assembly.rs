@@ -172,7 +172,9 @@ fn start_order(model: &Model<'_>, units: &[usize]) -> Vec<usize> {
             );
         }
         waits.remove(&next);
-        waits.values_mut().for_each(|earlier| _ = earlier.remove(&next));
+        for earlier in waits.values_mut() {
+            _ = earlier.remove(&next)
+        }
         sorted.push(next);
     }
     sorted.retain(|member| resources.members[*member].is_active());

@@ -58,9 +58,10 @@ fn is_member(kind: &str) -> Option<()> {
 
 /// `--nodes` selects the nodes. If it has one entirely new name for each node of the CIB, it renames them in order.
 fn hosts<'d>(cib: &'d Cib<'d>, members: &[(&str, Element<'d>)], options: &ImportOptions) -> Vec<Host<'d>> {
-    let names: Vec<String> = match options.nodes.is_empty() {
-        true => members.iter().map(|(uname, _)| (*uname).to_owned()).collect(),
-        false => options.nodes.iter().map(ToString::to_string).collect(),
+    let names: Vec<String> = if options.nodes.is_empty() {
+        members.iter().map(|(uname, _)| (*uname).to_owned()).collect()
+    } else {
+        options.nodes.iter().map(ToString::to_string).collect()
     };
     let same = |name: &String| members.iter().find(|(uname, _)| uname.eq_ignore_ascii_case(name));
     let renames = names.len() == members.len() && names.iter().all(|name| same(name).is_none());

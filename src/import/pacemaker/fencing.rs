@@ -78,9 +78,10 @@ pub fn read<'d>(
         drafts.extend(of_host.map(|(index, (level, draft))| if index == 0 { draft } else { draft.on_level(level) }));
     }
     for device in devices.iter().filter(|device| !used.contains(id(device.element))) {
-        let why = match device.hosts.is_empty() {
-            true => "the device lists no hosts to fence: run `pkgctl fence set NODE` for each node",
-            false => "no imported node uses this device",
+        let why = if device.hosts.is_empty() {
+            "the device lists no hosts to fence: run `pkgctl fence set NODE` for each node"
+        } else {
+            "no imported node uses this device"
         };
         cib.omit(device.element, &device.name(), why);
     }

@@ -63,7 +63,9 @@ impl<'d> Locations<'d> {
         let spans = targets(cib, resources, constraint).ok_or("it refers to an unknown resource")?;
         let omit_mandatory = |element, why| {
             cib.cover(element);
-            spans.iter().for_each(|span| cib.must_resolve(resources.element_of(span), element, id(constraint), why));
+            for span in spans.iter() {
+                cib.must_resolve(resources.element_of(span), element, id(constraint), why);
+            }
         };
         if id(constraint).starts_with("drbd-fence-by-handler-") {
             let why = "DRBD has marked the other copy as outdated: run `pkgctl replica seed PACKAGE --from NODE` with \

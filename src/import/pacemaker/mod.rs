@@ -107,9 +107,10 @@ fn too_deep(text: &str) -> Option<usize> {
             }
             c == '>' && quote.is_none()
         })?;
-        depth = match rest.starts_with("</") {
-            true => depth.saturating_sub(1),
-            false => depth + usize::from(!rest[..end].ends_with('/')),
+        depth = if rest.starts_with("</") {
+            depth.saturating_sub(1)
+        } else {
+            depth + usize::from(!rest[..end].ends_with('/'))
         };
         if depth > NESTING_MAX {
             return Some(text[..text.len() - rest.len()].matches('\n').count() + 1);

@@ -169,9 +169,10 @@ fn priorities(model: &Model<'_>, groups: &[Group]) -> Vec<i64> {
     for _ in 0..groups.len() {
         for (index, group) in groups.iter().enumerate() {
             let Some(base) = group.with.first().map(|base| priorities[*base]) else { continue };
-            priorities[index] = match group.has_influence {
-                true => priorities[index].max(base),
-                false => priorities[index].min(base - 1).max(-PRIORITY_MAX),
+            priorities[index] = if group.has_influence {
+                priorities[index].max(base)
+            } else {
+                priorities[index].min(base - 1).max(-PRIORITY_MAX)
             };
         }
     }

@@ -86,9 +86,10 @@ impl<'d> Relations<'d> {
                 cib.limit(constraint, count, RELATIONS_MAX, "pairs of related resources")?;
                 let relation = Relation { constraint, dependent: dependent.span.clone(), base: base.span.clone() };
                 let qualifiers = [dependent.qualifier, base.qualifier];
-                let outcome = match is_order {
-                    true => all.order(cib, relation, qualifiers, score),
-                    false => all.colocate(cib, resources, relation, qualifiers, score),
+                let outcome = if is_order {
+                    all.order(cib, relation, qualifiers, score)
+                } else {
+                    all.colocate(cib, resources, relation, qualifiers, score)
                 };
                 match outcome {
                     Ok(()) => {}

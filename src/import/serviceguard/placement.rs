@@ -69,7 +69,9 @@ pub(super) fn read(file: &str, lines: &[Line], spec: &mut DraftSpec, imported: &
             ("dependency_condition", _) => {
                 let location = detail("dependency_location", "dependency_name");
                 let Some((keys, other)) = dependency(line, location) else { continue };
-                keys.iter().for_each(|key| others.entry(key).or_default().push(other.clone()));
+                for key in keys.iter() {
+                    others.entry(key).or_default().push(other.clone());
+                }
                 consumed.extend(location.map(|line| line.number));
             }
             _ => continue,

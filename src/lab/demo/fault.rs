@@ -216,9 +216,10 @@ pub fn run_with_waiting(
     // After a loss of quorum, any eligible node may restart the package.
     let moved = next != owner && fault != Fault::QuorumLoss;
     let good = returned.is_some() && verdict.double_activity.is_zero() && moved == fault.changes_owner();
-    let story = match next_token == token {
-        true => format!("{owner} is still the owner (token {token})"),
-        false => format!("{owner} (token {token}) → {next} (token {next_token}): {reason}"),
+    let story = if next_token == token {
+        format!("{owner} is still the owner (token {token})")
+    } else {
+        format!("{owner} (token {token}) → {next} (token {next_token}): {reason}")
     };
     Ok((FaultOutcome { fault, at: injected.at, verdict, good, story }, waiting))
 }

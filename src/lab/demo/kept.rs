@@ -19,7 +19,9 @@ pub(super) fn wait(cluster: &DemoCluster, mode: &Mode, reporter: &Reporter) -> R
     let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP]);
     signals.thread_block().context("cannot wait for signals")?;
     reporter.say(&format!("{PACKAGE} is deleted so that you can create it yourself. In another terminal, try:"));
-    commands.iter().for_each(|command| reporter.plain(command));
+    for command in commands.iter() {
+        reporter.plain(command);
+    }
     reporter
         .say("`stop` respawns the package on n2, and `ui` opens the web UI. The cluster runs until you press Ctrl-C");
     signals.wait().context("cannot wait for signals")?;

@@ -31,18 +31,16 @@ impl Reporter {
     pub(super) fn say(&self, text: &str) {
         let at = Moment::now().since(self.start);
         // In JSON mode, standard output is reserved for the result.
-        match self.json {
-            true => anstream::eprintln!("{:8.3} s  {text}", at.as_secs_f64()),
-            false => anstream::println!("{:8.3} s  {text}", at.as_secs_f64()),
+        if self.json {
+            anstream::eprintln!("{:8.3} s  {text}", at.as_secs_f64())
+        } else {
+            anstream::println!("{:8.3} s  {text}", at.as_secs_f64())
         }
     }
 
     /// Prints a line without a timestamp, so that it can be copied.
     pub(super) fn plain(&self, text: &str) {
-        match self.json {
-            true => anstream::eprintln!("    {text}"),
-            false => anstream::println!("    {text}"),
-        }
+        if self.json { anstream::eprintln!("    {text}") } else { anstream::println!("    {text}") }
     }
 
     pub(super) fn observed(&self, seen: &FaultOutcome) {

@@ -80,12 +80,13 @@ pub(in crate::net) fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let chain = std::iter::successors(Some(&error as &(dyn Error + 'static)), |error| (*error).source());
     let innermost = chain.last().unwrap_or(&error);
-    match is_tls_mismatch(innermost) {
-        true => format!(
+    if is_tls_mismatch(innermost) {
+        format!(
             "{innermost}; the server must offer TLS 1.3, or TLS 1.2 with ECDHE and an AES-GCM or ChaCha20 cipher, use an \
-             RSA, P-256, P-384 or Ed25519 key (not P-521), and require no client certificate"
-        ),
-        false => innermost.to_string(),
+         RSA, P-256, P-384 or Ed25519 key (not P-521), and require no client certificate"
+        )
+    } else {
+        innermost.to_string()
     }
 }
 

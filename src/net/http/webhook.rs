@@ -63,9 +63,12 @@ pub(crate) async fn send(
         for (name, value) in payload.headers {
             request = request.header(name, value);
         }
-        request.send().await.map_err(|error| match error.is_builder() {
-            true => permanent(format!("cannot build the request to {host}: {}", cause(error))),
-            false => format!("{host} cannot be reached: {}", cause(error)).into(),
+        request.send().await.map_err(|error| {
+            if error.is_builder() {
+                permanent(format!("cannot build the request to {host}: {}", cause(error)))
+            } else {
+                format!("{host} cannot be reached: {}", cause(error)).into()
+            }
         })
     };
     let response = timeout(within, exchange).await.map_err(|_| format!("no response within {within:?}"))??;

@@ -109,10 +109,13 @@ pub(super) fn explain(message: &str, line: &str) -> (String, String) {
         (m, _) if m.starts_with("unclosed inline table") => {
             say("the table that begins here is not closed", "end it with }")
         }
-        (m, _) if m.starts_with("duplicate key") => match line.trim_start().starts_with('[') {
-            true => say("duplicate table header", "for a list of tables, use double brackets in every header: [[…]]"),
-            false => say("duplicate key", "keep one of the two lines"),
-        },
+        (m, _) if m.starts_with("duplicate key") => {
+            if line.trim_start().starts_with('[') {
+                say("duplicate table header", "for a list of tables, use double brackets in every header: [[…]]")
+            } else {
+                say("duplicate key", "keep one of the two lines")
+            }
+        }
         (m, _) if m.starts_with("invalid basic string") || m.starts_with("invalid literal string") => {
             say("the closing quote is missing", "close the string with a matching quote on the same line")
         }

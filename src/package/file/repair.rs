@@ -61,7 +61,9 @@ pub(super) fn repair(text: &str) -> (String, Damage) {
     for _ in 0..REPAIRS_MAX {
         let faults = fault::faults(&lines.join("\n"));
         let Some((fault, how)) = faults.iter().find_map(|f| Some((f, f.breaks?))) else {
-            faults.iter().for_each(|f| damage.note(&original, f, f.line));
+            for f in faults.iter() {
+                damage.note(&original, f, f.line);
+            }
             return (lines.join("\n"), damage);
         };
         let opened = opening_line(&lines, fault.line, how);

@@ -21,9 +21,10 @@ pub struct ForceUnmount(pub(super) Box<Kind>);
 
 impl Kind {
     pub(super) fn force_unmount_if(self, is_set: bool) -> Self {
-        match is_set && self.schema().has(FORCE_UNMOUNT.key) {
-            true => Self::ForceUnmount(ForceUnmount(Box::new(self))),
-            false => self,
+        if is_set && self.schema().has(FORCE_UNMOUNT.key) {
+            Self::ForceUnmount(ForceUnmount(Box::new(self)))
+        } else {
+            self
         }
     }
 

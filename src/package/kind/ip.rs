@@ -139,9 +139,10 @@ const DEVICE: &str = "device = \"eth0\"";
 pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<IpResource> {
     let address = keys.need_text("address", ADDRESS, report).and_then(|given| address(&given, report));
     let has_no_subnet = address.is_some_and(|(address, prefix)| prefix == IpNet::from(address).prefix_len());
-    let device = match has_no_subnet || keys.get("device").is_some() {
-        true => keys.need_text("device", DEVICE, report).and_then(|given| device(&given, report)),
-        false => Some(String::new()),
+    let device = if has_no_subnet || keys.get("device").is_some() {
+        keys.need_text("device", DEVICE, report).and_then(|given| device(&given, report))
+    } else {
+        Some(String::new())
     };
     let ((address, prefix), device) = (address?, device?);
     Some(IpResource { address, prefix, device })

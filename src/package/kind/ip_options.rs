@@ -298,6 +298,8 @@ mod tests {
             "twice",
             "65535",
         ];
-        expected.iter().for_each(|part| assert!(said.contains(part), "{part}: {said}"));
+        for part in expected.iter() {
+            assert!(said.contains(part), "{part}: {said}");
+        }
     }
 }

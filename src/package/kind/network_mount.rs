@@ -79,9 +79,10 @@ impl FilesystemResource {
 
     /// The host and TCP port of a network mount's server.
     pub(crate) fn server(&self) -> Option<(&str, u16)> {
-        let (host, default) = match self.is_nfs() {
-            true => (self.device.split_once(":/")?.0, 2049),
-            false => (self.device.strip_prefix("//")?.split('/').next()?, 445),
+        let (host, default) = if self.is_nfs() {
+            (self.device.split_once(":/")?.0, 2049)
+        } else {
+            (self.device.strip_prefix("//")?.split('/').next()?, 445)
         };
         let port = self.options.iter().find_map(|option| option.strip_prefix("port=")?.parse().ok());
         Some((host.trim_matches(['[', ']']), port.unwrap_or(default)))

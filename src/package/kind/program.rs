@@ -182,10 +182,7 @@ pub fn command(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<String>>
     let value = keys.need("command", COMMAND, report)?;
     if let DeValue::String(line) = value.get_ref() {
         let words = command_line::to_list(line);
-        let remedy = match words.is_empty() {
-            true => format!("write {COMMAND}"),
-            false => command_line::remedy("command", words),
-        };
+        let remedy = if words.is_empty() { format!("write {COMMAND}") } else { command_line::remedy("command", words) };
         report.add(value.span(), "'command' must be a list: the program, then each argument", remedy);
         return None;
     }

@@ -48,9 +48,10 @@ pub struct Verified {
 
 impl Kind {
     pub(super) fn with_verification(self, keys: Verification) -> Self {
-        match self.schema().has_processes && keys != Verification::default() {
-            true => Self::Verified(Verified { inner: Box::new(self), keys }),
-            false => self,
+        if self.schema().has_processes && keys != Verification::default() {
+            Self::Verified(Verified { inner: Box::new(self), keys })
+        } else {
+            self
         }
     }
 

@@ -196,7 +196,9 @@ fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
     let wishes = constraints::read(keys, all_nodes, report);
     let mut resources = resources(keys, report);
     for resource in resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut()) {
-        name.iter().for_each(|package| resource.kind.name_unit(package, &resource.name));
+        for package in name.iter() {
+            resource.kind.name_unit(package, &resource.name);
+        }
     }
     let is_complete = resources.as_ref().is_some_and(|all| all.iter().all(|read| read.resource.is_some()));
     let valid = resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut());

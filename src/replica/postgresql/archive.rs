@@ -239,10 +239,7 @@ impl Archive {
             }
             // PostgreSQL's archiver has the segments that are marked as ready.
             if complete != timeline && !status_file(&directory, &name, "ready").exists() {
-                match self.has(&name, &directory.join(&name)).await {
-                    true => complete = timeline,
-                    false => missing.push(name),
-                }
+                if self.has(&name, &directory.join(&name)).await { complete = timeline } else { missing.push(name) }
             }
         }
         // A restore finds the latest timeline only through consecutive history files.

@@ -276,9 +276,10 @@ pub(super) fn names(directory: &Path) -> Vec<String> {
 
 /// Removes a file, a link or a whole directory, if it exists.
 pub(super) async fn remove_all(path: PathBuf) -> Result<()> {
-    match path.is_dir() {
-        true => tokio::fs::remove_dir_all(&path).await.with_context(|| format!("cannot remove {}", path.display())),
-        false => remove(&path),
+    if path.is_dir() {
+        tokio::fs::remove_dir_all(&path).await.with_context(|| format!("cannot remove {}", path.display()))
+    } else {
+        remove(&path)
     }
 }
 

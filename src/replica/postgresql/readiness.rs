@@ -155,9 +155,10 @@ async fn connect(mut link: Link, databases: &mut Databases) -> Result<()> {
         let mut result = link.to_database(name).execute("SELECT", QUICK).await;
         // The database may just have been dropped.
         if result.is_err() {
-            result = match list(&mut link).await?.contains(name) {
-                true => link.to_database(name).execute("SELECT", QUICK).await,
-                false => Ok(String::new()),
+            result = if list(&mut link).await?.contains(name) {
+                link.to_database(name).execute("SELECT", QUICK).await
+            } else {
+                Ok(String::new())
             };
         }
         let error = match result {

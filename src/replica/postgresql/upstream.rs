@@ -98,7 +98,9 @@ impl Postgresql {
     pub(super) fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
         let text = obstacle.map(|obstacle| obstacle.to_string());
         if std::mem::replace(&mut self.standby.obstacle, obstacle) != obstacle {
-            text.iter().for_each(|text| log(text));
+            for text in text.iter() {
+                log(text);
+            }
         }
         self.shared.observe(|seen| (seen.needs_rebuild, seen.activity) = (obstacle.is_some(), text));
     }

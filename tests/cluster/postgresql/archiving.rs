@@ -17,7 +17,9 @@ fn a_move_waits_for_no_third_party(pair: &Pair) {
     let log = pair.log("n1");
     assert!(!["replication timeout", "by force", "makes no progress"].iter().any(|end| log.contains(end)), "{log}");
     pair.shell("n1", "rm stalled");
-    backlog.iter().for_each(|segment| pair.until_archived(segment));
+    for segment in backlog.iter() {
+        pair.until_archived(segment);
+    }
 }
 
 #[lab]
@@ -39,7 +41,9 @@ fn the_archive_has_no_gap_after_a_move_a_rewind_or_a_lost_disk() {
     pair.is_whole_with("n1");
     assert!(pair.log("n2").contains("rewound the copy to n1"));
     pair.shell("n2", "rm failing");
-    backlog.iter().for_each(|segment| pair.until_archived(segment));
+    for segment in backlog.iter() {
+        pair.until_archived(segment);
+    }
 
     // This primary never returns, so its successor has to supply them.
     let backlog = [pair.switch_wal("n1"), pair.switch_wal("n1")];
@@ -48,7 +52,9 @@ fn the_archive_has_no_gap_after_a_move_a_rewind_or_a_lost_disk() {
     pair.is_whole_with("n1");
     lab.power_off("n1").unwrap();
     pair.is_served_by("n2");
-    backlog.iter().for_each(|segment| pair.until_archived(segment));
+    for segment in backlog.iter() {
+        pair.until_archived(segment);
+    }
     pair.until_archived("00000003.history");
 }
 

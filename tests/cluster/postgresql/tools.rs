@@ -28,9 +28,10 @@ fn as_owner<'a>(bench: &Bench, database: &'a Database, script: &'a str) -> Vec<&
     const PRELUDE: &str = "cd /run/database
         export PATH=/run/database-bin:$PATH:/usr/sbin PGHOST=/run/postgresql PGDATABASE=postgres HOME=$PWD LC_ALL=C.UTF-8
         eval \"$0\"";
-    let mut argv = match bench.lab.privileged() {
-        true => vec!["setpriv", "--pdeathsig=keep", "--clear-groups", "--reuid"],
-        false => vec!["unshare", "--map-group=1", "--map-user"],
+    let mut argv = if bench.lab.privileged() {
+        vec!["setpriv", "--pdeathsig=keep", "--clear-groups", "--reuid"]
+    } else {
+        vec!["unshare", "--map-group=1", "--map-user"]
     };
     argv.extend([database.user(), "sh", "-ec", PRELUDE, script]);
     argv
@@ -117,9 +118,10 @@ impl Pair {
 
     /// Blocks or unblocks replication to a node, and nothing else.
     pub(super) fn block_replication(&self, node: &str, is_blocked: bool) {
-        let rules = match is_blocked {
-            true => "table inet test { chain input { type filter hook input priority 0; tcp sport 5432 drop; }; }",
-            false => "delete table inet test",
+        let rules = if is_blocked {
+            "table inet test { chain input { type filter hook input priority 0; tcp sport 5432 drop; }; }"
+        } else {
+            "delete table inet test"
         };
         let ran = self.bench.lab.run_in(node, &["nft", rules], PATIENCE).unwrap();
         assert!(ran.success(), "{}", ran.stderr);

@@ -64,7 +64,9 @@ pub fn undo_an_accident(site: &Site, node: &str) {
     bench.ctl("n3", &["halt", "testpkg1"]);
     bench.until("both servers have stopped", || COPIES.iter().all(|node| site.pair.postmaster(node).is_none()));
     // A primary's directory from an abandoned timeline cannot be told from one that was promoted by hand.
-    COPIES.iter().for_each(|node| drop(site.on_disk(node, "rm -rf saved")));
+    for node in COPIES.iter() {
+        drop(site.on_disk(node, "rm -rf saved"));
+    }
     let owner = site.pair.database.user();
     site.on_disk(node, &format!("rm -r main && {} && chown -R {owner}: main", unpack(site, "main", &target)));
     bench.ctl("n3", &["replica", "seed", "testpkg1", "--from", node, "--accept-loss"]);

@@ -56,7 +56,9 @@ pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
     match fault {
         Fault::PowerOff | Fault::PowerOffAll | Fault::Wipe | Fault::EmptyWal | Fault::OldDirectory => {
             let nodes = if matches!(fault, Fault::PowerOffAll) { &["n1", "n2", "n3"][..] } else { &[node] };
-            nodes.iter().for_each(|node| _ = lab.power_off(node).unwrap());
+            for node in nodes.iter() {
+                _ = lab.power_off(node).unwrap()
+            }
             let damage = match fault {
                 Fault::Wipe => "rm -rf main",
                 Fault::EmptyWal => "rm -rf main/pg_wal/*",
@@ -65,7 +67,9 @@ pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
             };
             site.on_disk(node, damage);
             meanwhile();
-            nodes.iter().for_each(|node| _ = lab.power_on(node).unwrap());
+            for node in nodes.iter() {
+                _ = lab.power_on(node).unwrap()
+            }
         }
         Fault::Partition => {
             lab.cut(node, Direction::Both).unwrap();
@@ -91,7 +95,9 @@ pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
             // Allocating is much cheaper than writing.
             site.on_disk(node, "fallocate -l 1536M filler; ! cat /dev/zero >>filler");
             // There is no space for the next WAL segment. The primary may already have crashed.
-            COPIES.iter().for_each(|node| drop(pair.sql(node, "SELECT pg_switch_wal()")));
+            for node in COPIES.iter() {
+                drop(pair.sql(node, "SELECT pg_switch_wal()"));
+            }
             meanwhile();
             site.on_disk(node, "rm filler");
         }

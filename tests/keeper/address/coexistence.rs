@@ -103,7 +103,9 @@ fn a_subnet_route_lasts_until_its_last_address_is_removed() {
     scene(|_| {
         promote(true);
         let mut b = Bench::leased();
-        OWN.into_iter().for_each(|(own, prefix)| delete_address(ip(own), prefix));
+        for (own, prefix) in OWN.into_iter() {
+            delete_address(ip(own), prefix);
+        }
         for family in [0, 1] {
             let ((own, prefix), client) = (OWN[family], CLIENT[family]);
             assert_eq!(source_to(client), None, "the node has nothing there");

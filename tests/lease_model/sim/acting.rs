@@ -42,7 +42,9 @@ impl World {
     pub fn end_all_acts(&mut self, node: usize) {
         self.end_lapsed_acts(node);
         let all: Vec<PackageName> = self.nodes[node].acts.keys().cloned().collect();
-        all.iter().for_each(|package| self.end_act(node, package));
+        for package in all.iter() {
+            self.end_act(node, package);
+        }
     }
 
     /// The current activity on all nodes, as periods that end now.

@@ -141,7 +141,9 @@ impl World {
             Fault::RestartReleasers { back } => {
                 let released = |at: &usize| self.nodes[*at].released.contains_key(&package());
                 let them: Vec<usize> = (0..self.nodes.len()).filter(released).collect();
-                them.into_iter().for_each(|node| self.restart_agent(node, back));
+                for node in them.into_iter() {
+                    self.restart_agent(node, back);
+                }
             }
             Fault::Voters(voters) => {
                 let voters: BTreeSet<_> = voters.into_iter().map(|node| self.id(node)).collect();

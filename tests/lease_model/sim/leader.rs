@@ -194,7 +194,9 @@ impl World {
         if self.script.eager {
             let now = self.nodes[leader.node].clock.voter(self.now);
             let sessions: Vec<SessionId> = self.nodes[leader.node].state.sessions.keys().copied().collect();
-            sessions.into_iter().for_each(|session| leader.begin(session, now, now, self));
+            for session in sessions.into_iter() {
+                leader.begin(session, now, now, self);
+            }
         }
         let sets = &self.nodes[leader.node].state.lease_sets;
         let voters: BTreeSet<NodeId> = sets.values().flatten().copied().collect();
@@ -224,7 +226,9 @@ impl World {
         }
         if leader.may("confirm", self.now) {
             let nonce = Nonce(leader.term);
-            keepers.into_iter().for_each(|keeper| self.send(leader.node, keeper, &Message::AskSet { nonce }));
+            for keeper in keepers.into_iter() {
+                self.send(leader.node, keeper, &Message::AskSet { nonce });
+            }
         }
     }
 
@@ -249,7 +253,9 @@ impl World {
             if reachable && self.nodes[host].up && self.nodes[host].frozen_until <= self.now {
                 self.nodes[host].reached.clear();
                 let nonce = Nonce(self.now);
-                members.iter().for_each(|member| self.send(host, *member, &Message::Ping { nonce }));
+                for member in members.iter() {
+                    self.send(host, *member, &Message::Ping { nonce });
+                }
             }
         }
     }

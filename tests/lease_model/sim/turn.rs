@@ -143,7 +143,9 @@ impl World {
         }
         self.maintain_session(node);
         let packages: Vec<PackageName> = self.nodes[node].state.packages.keys().cloned().collect();
-        packages.iter().for_each(|package| self.yield_package(node, package));
+        for package in packages.iter() {
+            self.yield_package(node, package);
+        }
     }
 
     /// Rules 4, 5 and 8a: a keeper holds only a session with its own nonce, and supersedes it instead of resuming it.

@@ -160,7 +160,9 @@ impl Disk {
                     let (durable, open) = pending.into_iter().partition(|pending| pending.ended <= began);
                     file.pending = open;
                     let durable: Vec<Pending> = durable;
-                    durable.iter().for_each(|pending| apply(&pending.change, &mut file.durable));
+                    for pending in durable.iter() {
+                        apply(&pending.change, &mut file.durable);
+                    }
                 }
                 None => self.sync_names(&path, began),
             }

@@ -128,5 +128,7 @@ fn append(log: &LogStore, term: u64) {
         }
     }
     drop(sender);
-    receiver.iter().for_each(|acked| say(&format!("acked {} {term}", acked.unwrap())));
+    for acked in receiver.iter() {
+        say(&format!("acked {} {term}", acked.unwrap()));
+    }
 }

@@ -83,9 +83,10 @@ impl Platform for SimPlatform {
         HostRt::sleep(self.world.pause(100, 3_000)).await;
         // Seed by time interval and machine, so that several consecutive checks get the same result.
         let (moment, machine) = (now() / HEALTH_INTERVAL_NS, self.machine.index as u64);
-        match Random::new(moment << 8 | machine).chance(self.world.fault_rates().unhealthy) {
-            true => Err("no answer".to_owned()),
-            false => Ok(()),
+        if Random::new(moment << 8 | machine).chance(self.world.fault_rates().unhealthy) {
+            Err("no answer".to_owned())
+        } else {
+            Ok(())
         }
     }
 

@@ -160,7 +160,9 @@ impl Process {
             (std::mem::take(&mut inner.tasks), std::mem::take(&mut inner.parked))
         };
         let _entered = Entered::into(self);
-        tasks.into_values().for_each(|task| task.end());
+        for task in tasks.into_values() {
+            task.end();
+        }
         drop(parked);
     }
 

@@ -91,9 +91,10 @@ fn readiness(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     }
     findings.extend(defects.into_iter().map(|(defect, nodes)| {
         let (nodes, what) = (list(nodes), &defect.what);
-        match defect.is_warning() {
-            true => Finding::advice("readiness", format!("'{name}' on {nodes}: {what}"), &defect.remedy),
-            false => Finding::problem("readiness", format!("'{name}' cannot run on {nodes}: {what}"), &defect.remedy),
+        if defect.is_warning() {
+            Finding::advice("readiness", format!("'{name}' on {nodes}: {what}"), &defect.remedy)
+        } else {
+            Finding::problem("readiness", format!("'{name}' cannot run on {nodes}: {what}"), &defect.remedy)
         }
     }));
     findings
@@ -110,9 +111,10 @@ fn failures(view: &PackageView) -> Option<Finding> {
             "correct the cause that `pkgctl history {name}` shows, then reset the failure count with \
              `pkgctl run {name}`"
         );
-        match has_alternative {
-            true => Finding::advice("standby", message, remedy),
-            false => Finding::problem("standby", message, remedy),
+        if has_alternative {
+            Finding::advice("standby", message, remedy)
+        } else {
+            Finding::problem("standby", message, remedy)
         }
     })
 }
@@ -140,9 +142,10 @@ fn copy_warnings(copy: &ReplicaView) -> Vec<Finding> {
     });
     let finding = |warning: Warning| {
         let message = format!("'{}' on {}: {}", copy.package, copy.node, warning.what);
-        match warning.critical {
-            true => Finding::problem("replica", message, warning.remedy),
-            false => Finding::advice("replica", message, warning.remedy),
+        if warning.critical {
+            Finding::problem("replica", message, warning.remedy)
+        } else {
+            Finding::advice("replica", message, warning.remedy)
         }
     };
     copy.warnings.iter().cloned().chain(copy.slot_warning()).chain(restart).map(finding).collect()

@@ -149,9 +149,10 @@ async fn get<T: DeserializeOwned + Default>(client: &Client, path: &str, what: &
 }
 
 fn gap(what: &str, failed: &Failed) -> Finding {
-    let remedy = match failed.is_any_of(&["not_permitted"]) {
-        true => "run `pkgctl doctor` as an admin",
-        false => "check `pkgctl status`, then run `pkgctl doctor` again",
+    let remedy = if failed.is_any_of(&["not_permitted"]) {
+        "run `pkgctl doctor` as an admin"
+    } else {
+        "check `pkgctl status`, then run `pkgctl doctor` again"
     };
     Finding::problem("incomplete", format!("cannot check {what}: {}", failed.message), remedy)
 }

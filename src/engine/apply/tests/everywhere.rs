@@ -47,7 +47,9 @@ fn reports_require_a_listed_node_and_are_dropped_with_the_session_or_resource() 
     let stranger = Command::SayCondition { package: p1(), node, report: Some(report), steps: Vec::new() };
     assert!(matches!(log.refused(stranger), Rejected::NodeNotListed { .. }));
 
-    [0, 1].iter().for_each(|at| drop(say(&mut log, *at, LocalHealth::Well, "running")));
+    for at in [0, 1].iter() {
+        drop(say(&mut log, *at, LocalHealth::Well, "running"));
+    }
     let expire = log.expire(0, &[1, 2], Vec::new());
     log.say(expire);
     assert_eq!((is(&log, 0), is(&log, 1)), (Some(LocalHealth::Coming), Some(LocalHealth::Well)));

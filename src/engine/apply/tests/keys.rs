@@ -60,7 +60,9 @@ fn each_rotation_step_waits_until_all_keepers_confirm_the_previous_one() {
 fn a_confirmation_applies_only_to_its_keeper_process_and_key_version() {
     let mut log = with_pending_key();
     let (node, changed) = (log.nodes[2], log.state.rotation.changed);
-    [0, 1].into_iter().for_each(|at| assert!(matches!(confirm(&mut log, at), Reply::Done)));
+    for at in [0, 1].into_iter() {
+        assert!(matches!(confirm(&mut log, at), Reply::Done));
+    }
     let stale = Command::HaveKeys { node, nonce: Nonce(2), at: LogIndex(changed.0 - 1) };
     assert!(log.refused(stale).to_string().contains("outdated confirmation"));
     let stranger = Command::HaveKeys { node: NodeId(999), nonce: Nonce(2), at: changed };
@@ -107,7 +109,9 @@ fn a_removal_during_a_rotation_triggers_another_rotation() {
             log.say(add(id));
         }
         for step in [Command::UseKey { id }, Command::DropKeys { keep: id }] {
-            [0, 1].into_iter().for_each(|at| assert!(matches!(confirm(&mut log, at), Reply::Done)));
+            for at in [0, 1].into_iter() {
+                assert!(matches!(confirm(&mut log, at), Reply::Done));
+            }
             assert_eq!(log.say(step), Reply::Done);
         }
     }
@@ -127,7 +131,9 @@ fn key_ids_do_not_overflow_and_reasons_are_bounded() {
 #[test]
 fn rotation_waits_for_new_and_restarted_keepers_once_they_have_a_session() {
     let mut log = with_pending_key();
-    [0, 1, 2].into_iter().for_each(|at| assert_eq!(confirm(&mut log, at), Reply::Done));
+    for at in [0, 1, 2].into_iter() {
+        assert_eq!(confirm(&mut log, at), Reply::Done);
+    }
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(1_000_000) });
     let joins = Command::AddNode { node: new_node(3), token: digest(2), request: Nonce(103) };
     let Reply::Node(fourth) = log.say(joins) else { panic!("it joins") };

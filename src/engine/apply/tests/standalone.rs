@@ -142,7 +142,9 @@ fn a_fence_agent_proves_that_a_former_member_is_off_and_a_restart_proves_nothing
 #[test]
 fn ending_standalone_mode_deletes_the_former_members() {
     let mut log = one_of_three();
-    [1, 2].into_iter().for_each(|at| drop(log.say(confirm(at))));
+    for at in [1, 2].into_iter() {
+        drop(log.say(confirm(at)));
+    }
     log.say(Command::ConfirmUnlisted);
     assert_eq!(log.say(Command::SayWhole), Reply::Done);
     assert_eq!((&log.state.standalone, log.state.fence_devices.len()), (&None, 0));

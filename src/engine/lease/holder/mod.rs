@@ -225,9 +225,8 @@ impl Holder {
         let (session, ttl) = (self.session, self.ttl);
         let targets = self.targets(knowledge);
         self.contacted.extend(&targets);
-        let message = |life| match renew {
-            true => Message::Renew { session, seq, ttl, life },
-            false => Message::Query { session, seq, life },
+        let message = |life| {
+            if renew { Message::Renew { session, seq, ttl, life } } else { Message::Query { session, seq, life } }
         };
         targets.into_iter().map(|to| (to, message(self.nonce_of(to, knowledge)))).collect()
     }

@@ -205,9 +205,10 @@ impl Configuration {
             let scores: Vec<(&str, &str)> = scores.iter().map(|name| (name.as_str(), "10000")).collect();
             let attributes = settings("instance_attributes", &format!("n{node}"), &[("site", site)]);
             write!(nodes, r#"<node id="{node}" uname="n{node}">{attributes}</node>"#).unwrap();
-            let state = match lost == Some(node) {
-                true => r#"in_ccm="false" crmd="offline" join="down" expected="down""#,
-                false => r#"in_ccm="true" crmd="online" join="member" expected="member""#,
+            let state = if lost == Some(node) {
+                r#"in_ccm="false" crmd="offline" join="down" expected="down""#
+            } else {
+                r#"in_ccm="true" crmd="online" join="member" expected="member""#
             };
             let scores = settings("instance_attributes", &format!("s{node}"), &scores);
             write!(status, r#"<node_state id="{node}" uname="n{node}" {state}><transient_attributes id="{node}">{scores}</transient_attributes></node_state>"#).unwrap();

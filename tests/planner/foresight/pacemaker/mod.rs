@@ -79,9 +79,12 @@ fn plan(imported: &Imported, lost: Option<u64>) -> Placement {
     let (owners, mut placement) = (world.owners(), Placement::new());
     for (package, owner) in packages.iter().filter_map(|package| Some((package, owners.get(&package.name)?))) {
         for resource in &package.resources {
-            let runs_on = |name: &&NodeName| match resource.on.is_owner() {
-                true => owner.as_ref().is_some_and(|(owner, _)| owner == *name),
-                false => lost.map(node).as_ref() != Some(*name),
+            let runs_on = |name: &&NodeName| {
+                if resource.on.is_owner() {
+                    owner.as_ref().is_some_and(|(owner, _)| owner == *name)
+                } else {
+                    lost.map(node).as_ref() != Some(*name)
+                }
             };
             for name in package.nodes.iter().filter(runs_on) {
                 placement.entry(resource.name.to_string()).or_default().insert(name.to_string());

@@ -109,5 +109,7 @@ pub fn close_all(world: &World, machine: &Machine) {
         let kernel = machine.kernel();
         kernel.elements.keys().chain(kernel.permits.keys()).cloned().collect()
     };
-    places.iter().for_each(|place| close(world, machine, place));
+    for place in places.iter() {
+        close(world, machine, place);
+    }
 }

@@ -62,12 +62,18 @@ pub async fn play(world: &Arc<World>, storm: &Arc<Storm>, members: usize) -> Res
     }
     // The next promotion checks the last writes.
     let machines = &world.machines()[..members];
-    machines.iter().for_each(|machine| machine.power_off(world));
+    for machine in machines.iter() {
+        machine.power_off(world);
+    }
     sleep(POLL).await;
-    machines.iter().for_each(|machine| machine.power_on(world));
+    for machine in machines.iter() {
+        machine.power_on(world);
+    }
     recover(world, &name, members).await?;
     // A running controller would keep the world in memory.
-    machines.iter().for_each(|machine| machine.power_off(world));
+    for machine in machines.iter() {
+        machine.power_off(world);
+    }
     sleep(POLL).await;
     Ok(())
 }

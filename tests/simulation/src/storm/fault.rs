@@ -111,12 +111,18 @@ impl Fault {
                 machine(at).thaw();
             }
             Self::FreezeAll(all) => {
-                all.iter().for_each(|at| machine(at).freeze(Part::Both));
+                for at in all.iter() {
+                    machine(at).freeze(Part::Both);
+                }
                 sleep(lasts).await;
-                all.iter().for_each(|at| machine(at).thaw());
+                for at in all.iter() {
+                    machine(at).thaw();
+                }
             }
             Self::Power(all) => {
-                all.iter().for_each(|at| machine(at).power_off(world));
+                for at in all.iter() {
+                    machine(at).power_off(world);
+                }
                 sleep(lasts).await;
                 all.iter().filter(|at| machine(at).node().is_some()).for_each(|at| machine(at).power_on(world));
             }

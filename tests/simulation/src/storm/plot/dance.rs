@@ -66,7 +66,9 @@ pub async fn play(world: &Arc<World>, between: Between) -> Result<(), PlotError>
         world.net.block_datagrams(owner.index, second.index);
     }
     // The voters that now renew the lease learn of the expiry late.
-    [first, witness].into_iter().for_each(|voter| voter.hold_link(true));
+    for voter in [first, witness].into_iter() {
+        voter.hold_link(true);
+    }
     sleep(lease(world, 1_500)).await;
     owner.thaw();
     Ok(())

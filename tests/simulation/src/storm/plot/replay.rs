@@ -23,12 +23,16 @@ pub async fn replays(world: &Arc<World>, voters_restart: bool) -> Result<(), Plo
     let heard = |to: usize| world.recording.renewals(owner, to);
     let heard: Vec<_> = voters.iter().map(|voter| (voter.clone(), heard(voter.index))).collect();
     if voters_restart {
-        voters.iter().for_each(|voter| voter.kill(world, Part::Keeper));
+        for voter in voters.iter() {
+            voter.kill(world, Part::Keeper);
+        }
     }
     let again = |nth: usize| {
         for (voter, renewals) in &heard {
             let renewal = renewals.get(nth % renewals.len().max(1)).cloned();
-            renewal.into_iter().for_each(|renewal| wire::arrive(world, voter, renewal));
+            for renewal in renewal.into_iter() {
+                wire::arrive(world, voter, renewal);
+            }
         }
     };
     taken_over(world, &roles, again).await

@@ -24,7 +24,9 @@ pub async fn play(world: &Arc<World>) -> Result<(), PlotError> {
     // Freeze two agents, and let their keepers reach only the owner's. Their sessions expire, but they remain voters.
     for leaver in [one, two] {
         leaver.freeze(Part::Agent);
-        [leader, stays].into_iter().for_each(|other| block_datagrams(world, leaver, other));
+        for other in [leader, stays].into_iter() {
+            block_datagrams(world, leaver, other);
+        }
     }
     block_datagrams(world, one, two);
     let gone = |s: &State| [one, two].into_iter().all(|leaver| session_of(s, leaver.node()).is_none());
@@ -43,7 +45,9 @@ pub async fn play(world: &Arc<World>) -> Result<(), PlotError> {
     let changed = |s: &State| s.lease_sets.values().next_back() == Some(&staying);
     until("the new lease set", CHANGES_WITHIN, leader, changed).await?;
     // Not earlier: the leader would lose its lease and step down before it has proposed the set.
-    [leader, stays].into_iter().for_each(|other| block_datagrams(world, owner, other));
+    for other in [leader, stays].into_iter() {
+        block_datagrams(world, owner, other);
+    }
     sleep(lease(world, 2_500)).await;
     Ok(())
 }
