@@ -55,6 +55,7 @@ mod mistakes;
 mod namespaces;
 mod notifications;
 mod outages;
+mod overlaps;
 mod owed_stops;
 mod page;
 mod pair_alone;

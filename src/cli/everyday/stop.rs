@@ -12,7 +12,7 @@ use crate::cli::print::Out;
 use crate::engine::LogIndex;
 use crate::engine::command::StopScope;
 use crate::engine::state::Desired;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::view::{NodeView, PackageView, StateWord};
 use crate::package::{NodeName, PackageName};
 
 /// `pkgctl stop`.
@@ -77,7 +77,9 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
 fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_down: bool) -> GoalStatus {
     let name = &view.name;
     let again = format!("`pkgctl run {name}` starts it again");
-    let has_no_node = stays_down && view.owner.is_none() && view.nodes.iter().all(|node| !node.eligible);
+    // A standby that is only down may return in time.
+    let may_take_over = |node: &NodeView| node.eligible || (node.permitted && node.since.is_some());
+    let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
         (StopScope::Everywhere, _, StateWord::Halted) => {

@@ -70,6 +70,26 @@ fn a_slow_start_gets_a_minute_and_a_crash_loop_is_one_outage() {
 }
 
 #[test]
+fn a_slow_every_node_start_gets_a_minute_and_so_do_its_dependents() {
+    let mut log = Log::three();
+    let mut definition = package("p1", "10.0.0.100", &[0, 1]);
+    definition.resources[1].on = On::EveryNode;
+    log.say(Command::DefinePackage { definition, replaces: Some(log.state.packages[&p1()].revision) });
+    log.run();
+    let mut dependent = package("p2", "10.0.0.101", &[0, 1]);
+    dependent.wishes.after = vec![p1()];
+    let name = dependent.name.clone();
+    log.say(Command::DefinePackage { definition: dependent, replaces: None });
+    assert_eq!(log.say(Command::RunPackage { package: name, node: None }), Reply::Done);
+    let condition = LocalHealth::Coming;
+    let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
+    log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
+    let mut detector = OutageDetector::default();
+    assert_eq!(pass(&mut log, &mut detector, 59), NONE);
+    assert_eq!(pass(&mut log, &mut detector, 1), ["unavailable", "unavailable"]);
+}
+
+#[test]
 fn a_dead_every_node_copy_is_reported_on_a_standby_and_on_the_owner() {
     let mut log = Log::three();
     let mut definition = package("p1", "10.0.0.100", &[0, 1]);

@@ -1,0 +1,71 @@
+//! Operations on packages that constrain each other: each interrupts only what it must, and waits only for what can happen.
+
+use serde_json::Value;
+
+use super::bench::Bench;
+use super::updates::{cluster, expect, init, pid, program, start};
+
+fn ctl(bench: &Bench, line: &str) -> (i32, String) {
+    bench.try_ctl("n3", &line.split(' ').collect::<Vec<_>>())
+}
+
+fn sleeper(name: &str, seconds: &str) -> String {
+    program(name, &["/bin/sleep", seconds])
+}
+
+fn token(bench: &Bench, package: &str) -> Value {
+    let status = bench.cluster();
+    status["packages"].as_array().unwrap().iter().find(|view| view["name"] == package).unwrap()["token"].clone()
+}
+
+/// A companion of `db`, whose every-node program becomes healthy three seconds later on n1 than on n2.
+fn companion(bench: &Bench, version: &str) -> String {
+    let ready = format!("{}/ready.{version}.$PKG_NODE", bench.lab.scratch().display());
+    let command = format!("[ $PKG_NODE != n1 ] || sleep 3; touch {ready}; exec sleep {version}");
+    let proxy = program("proxy", &["/bin/sh", "-c", &command]);
+    let check = format!("check = {{ command = ['/bin/sh', '-c', 'test -e {ready}'], every = '200ms' }}");
+    format!("with = ['db']\n{proxy}on = 'every-node'\nupdate_watch = '1s'\n{check}\n{}", sleeper("app", "1002"))
+}
+
+#[lab]
+fn operations_on_a_companion_leave_its_base_alone() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    start(&bench, "db", &sleeper("db", "1001"));
+    let before = token(&bench, "db");
+    start(&bench, "app", &companion(&bench, "1003"));
+    assert_eq!(token(&bench, "db"), before, "the companion's start has moved its base");
+    expect(init(&bench, "app", &companion(&bench, "1004"), &["--update", "--restart"]), 0, "updated");
+    assert_eq!(token(&bench, "db"), before, "the companion's update has moved its base");
+
+    expect(ctl(&bench, "stop app"), 0, "no node has taken over");
+    expect(ctl(&bench, "status"), 0, "`pkgctl run app`");
+    expect(ctl(&bench, "doctor"), 1, "`pkgctl run app`");
+    expect(ctl(&bench, "run app"), 0, "runs on n1");
+    assert_eq!(token(&bench, "db"), before, "the companion's stop has moved its base");
+}
+
+#[lab]
+fn a_forced_move_swaps_two_packages_that_must_be_apart() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    bench.until("the cluster has level 5", || bench.cluster()["cluster"]["level"].as_u64() >= Some(5));
+    // Each stops slowly, and records it if it starts beside the other.
+    let scratch = bench.lab.scratch().display().to_string();
+    let server = |seconds: &str| {
+        let lock = format!("{scratch}/lock.$PKG_NODE");
+        let script = format!(
+            "mkdir {lock} || touch {scratch}/overlap; trap 'sleep 1; rmdir {lock}; exit' TERM; sleep {seconds} & wait"
+        );
+        program("server", &["/bin/sh", "-c", &script])
+    };
+    start(&bench, "main", &server("1001"));
+    start(&bench, "spare", &format!("apart_from = ['main']\npriority = -10\n{}", server("1002")));
+    let (_, findings) = ctl(&bench, "doctor");
+    assert!(findings.contains("advice: 'spare' would run nowhere"), "{findings}");
+    assert!(!findings.contains("problem: 'spare'") && !findings.contains("problem: 'main'"), "{findings}");
+
+    expect(ctl(&bench, "move main"), 4, "use --force to displace 'spare' from n2");
+    expect(ctl(&bench, "move spare --force"), 4, "must be on a different node");
+    expect(ctl(&bench, "move main --force"), 0, "moved from n1 to n2");
+    assert!(pid(&bench, "n2", "1001").is_some() && pid(&bench, "n1", "1002").is_some());
+    assert!(!bench.lab.scratch().join("overlap").exists(), "they shared a node");
+}
