@@ -81,7 +81,7 @@ impl<P: Platform> Context<P> {
 
     /// Frames are dropped while the keeper is detached, but attaching resends all state.
     pub(crate) fn send_to_keeper(&self, frame: ToKeeper) {
-        self.schedule().count_action();
+        self.schedule().audit(&frame);
         let _ = self.keeper_host.keeper.try_send(frame);
     }
 
@@ -90,7 +90,7 @@ impl<P: Platform> Context<P> {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        self.schedule().count_action();
+        self.schedule().audit(&name);
         self.keeper_host.tasks.spawn::<P::Rt>(name, work(self.clone()));
     }
 
@@ -103,6 +103,7 @@ impl<P: Platform> Context<P> {
         if !self.schedule().begin(&task) {
             return false;
         }
+        self.schedule().audit(&task);
         let work = work(self.clone()).boxed();
         self.spawn("background work", |cx| async move {
             let result = AssertUnwindSafe(work).catch_unwind().await;

@@ -66,6 +66,7 @@ impl<P: Platform> EventLoop<P> {
     /// Runs until the agent is dropped.
     pub(super) async fn run(mut self, events: async_channel::Receiver<Event>) {
         let mut is_current = false;
+        self.cx.schedule().mark_all();
         loop {
             match P::Rt::timeout(self.wait(), events.recv()).await {
                 Ok(Ok(event)) => self.route(event),
@@ -208,13 +209,11 @@ impl<P: Platform> EventLoop<P> {
         if self.cx.schedule().has_changes() {
             return;
         }
-        let before = self.cx.schedule().actions();
-        let Pass { now, raft, changed, is_current } = previous;
-        let full = Pass { now, raft, changed: Changed::ALL, is_current };
+        let full = Pass { changed: Changed::ALL, ..previous };
+        self.cx.schedule().is_audit = true;
         self.keeper.relay_cluster(&full);
         self.packages.advance(&full, &self.keeper, self.pair.is_alone());
-        let after = self.cx.schedule().actions();
-        assert_eq!(before, after, "on node {}, a full pass does more than the pass over {changed:?}", self.cx.me);
+        self.cx.schedule().is_audit = false;
     }
 }
 

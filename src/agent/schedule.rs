@@ -1,6 +1,7 @@
 //! The event loop's pending work: the changed packages, the timers, and the tasks in progress. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::time::Duration;
 
 use crate::engine::changed::Changed;
@@ -46,8 +47,8 @@ pub(crate) struct Schedule {
     queue: BTreeSet<(VoterTime, Timer)>,
     /// The tasks that are running or wait for their retry.
     blocked: BTreeSet<Task>,
-    /// Counts everything that the loop does, so that an audit can tell whether a pass did anything.
-    actions: u64,
+    /// Set during a pass that must have nothing to do.
+    pub is_audit: bool,
 }
 
 impl Schedule {
@@ -68,7 +69,7 @@ impl Schedule {
         if self.deadlines.get(&timer).copied() == deadline {
             return;
         }
-        self.count_action();
+        self.audit(&(&timer, deadline));
         if let Some(previous) = self.deadlines.remove(&timer) {
             self.queue.remove(&(previous, timer.clone()));
         }
@@ -124,12 +125,9 @@ impl Schedule {
         }
     }
 
-    pub(crate) fn count_action(&mut self) {
-        self.actions += 1;
-    }
-
-    pub(crate) fn actions(&self) -> u64 {
-        self.actions
+    /// Called for everything that a pass does.
+    pub(crate) fn audit(&self, action: &dyn Debug) {
+        assert!(!self.is_audit, "a full pass does more than the pass over the changed packages: {action:?}");
     }
 }
 

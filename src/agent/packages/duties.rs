@@ -2,6 +2,7 @@
 //! module computes each part's duty (desired state).
 
 use super::LocalPackages;
+use super::runner::Runner;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::engine::state::PackageEntry;
@@ -35,7 +36,6 @@ pub(super) struct LocalFacts<'a> {
     keeper: Option<&'a Welcome>,
     session: Option<SessionId>,
     is_leaving: bool,
-    /// A shutdown has stopped and released the owned resources of all packages.
     has_released_all: bool,
 }
 
@@ -84,12 +84,18 @@ impl<P: Platform> LocalPackages<P> {
             keeper: keeper.last_known(),
             session: keeper.session(),
             is_leaving: keeper.is_leaving(),
-            has_released_all: keeper.is_leaving() && self.has_released_all(),
+            has_released_all: self.has_released_all,
         }
     }
 
-    pub(super) fn has_released_all(&self) -> bool {
-        self.runners.iter().all(|(part, runner)| part.on != On::Owner || runner.is_finished())
+    /// The last release of a shutdown changes the duties of all every-node resources. A late assignment does not change
+    /// them back, because it is released without a start.
+    pub(super) fn track_shutdown(&mut self, keeper: &KeeperConnection<P>) {
+        let is_released = |(part, runner): (&Part, &Runner)| part.on != On::Owner || runner.is_finished();
+        let has_released_all = keeper.is_leaving() && (self.has_released_all || self.runners.iter().all(is_released));
+        if std::mem::replace(&mut self.has_released_all, has_released_all) != has_released_all {
+            self.cx.schedule().mark_all();
+        }
     }
 
     /// Gives a supervisor its duty, if that has changed.
@@ -105,7 +111,7 @@ impl<P: Platform> LocalPackages<P> {
             (grounds != given && !is_stopped).then(|| (grounds, duty()))
         });
         let Some((grounds, duty)) = news else { return };
-        self.cx.schedule().count_action();
+        self.cx.schedule().audit(&(part, grounds));
         let was_handed_over =
             part.on == On::Owner && matches!(duty, Duty::Own { .. }) && self.handovers.take(&part.package, now);
         self.runners.entry(part.clone()).or_default().set_duty(duty, grounds, was_handed_over, now);

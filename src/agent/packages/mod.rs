@@ -77,6 +77,8 @@ pub(crate) struct LocalPackages<P: Platform> {
     is_supervising: bool,
     /// This node belongs to a pair and has lost its peer.
     is_alone: bool,
+    /// A shutdown has stopped and released the owned resources of all packages.
+    has_released_all: bool,
     runners: BTreeMap<Part, Runner>,
     starts: Lane<Part, VoterTime>,
     /// The packages that wait for room in `starts`.
@@ -94,6 +96,7 @@ impl<P: Platform> LocalPackages<P> {
             cx,
             is_supervising: false,
             is_alone: false,
+            has_released_all: false,
             runners: BTreeMap::new(),
             starts: Lane::new(STARTS_MAX, START_SLOT_TIMEOUT),
             held_back: BTreeSet::new(),
@@ -130,6 +133,7 @@ impl<P: Platform> LocalPackages<P> {
             self.report_owed_stops(keeper);
         }
         if self.is_supervising {
+            self.track_shutdown(keeper);
             self.bind_units(pass);
             self.cx.read(|state| self.handovers.update(state, self.cx.me, &pass.changed, pass.now));
             for package in self.names_in(&pass.changed) {
@@ -140,6 +144,7 @@ impl<P: Platform> LocalPackages<P> {
             {
                 self.visit(&package, pass, keeper);
             }
+            self.track_shutdown(keeper);
             self.cx.schedule().set(Timer::StartSlot, self.starts.wake());
         }
         if pass.is_current {

@@ -97,13 +97,6 @@ impl<P: Platform> LocalPackages<P> {
                 self.cx.schedule().mark(&part.package);
             }
         }
-        // The last release of a shutdown changes the duties of all every-node resources.
-        let is_running = |(part, runner): (&Part, &Runner)| {
-            part.on == On::EveryNode && runner.grounds.is_some_and(|it| !it.yields())
-        };
-        if keeper.is_leaving() && self.has_released_all() && self.runners.iter().any(is_running) {
-            self.cx.schedule().mark_all();
-        }
     }
 
     /// Tells the owner's supervisor whether the every-node resources are down. Returns whether that is news.
