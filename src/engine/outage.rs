@@ -48,7 +48,7 @@ pub struct OutageChange {
 enum Condition {
     Down {
         why: String,
-        grace: Duration,
+        is_planned: bool,
     },
     /// An outage neither begins nor ends.
     Unknown,
@@ -57,6 +57,8 @@ enum Condition {
 #[derive(Default)]
 struct Timer {
     down: Duration,
+    /// The part of `down` in which no transition was in progress.
+    unplanned: Duration,
     up: Duration,
 }
 
@@ -77,9 +79,10 @@ impl OutageDetector {
         self.timers.retain(|outage, timer| {
             let is_reported = state.outages.contains(outage);
             match conditions.get(outage) {
-                Some(Condition::Down { why, grace }) => {
-                    *timer = Timer { down: timer.down + elapsed, up: Duration::ZERO };
-                    if !is_reported && timer.down >= *grace {
+                Some(Condition::Down { why, is_planned }) => {
+                    let unplanned = if *is_planned { timer.unplanned } else { timer.unplanned + elapsed };
+                    *timer = Timer { down: timer.down + elapsed, unplanned, up: Duration::ZERO };
+                    if !is_reported && (timer.unplanned >= GRACE || timer.down >= TRANSITION_GRACE) {
                         changes.push(OutageChange { outage: outage.clone(), is_over: false, why: why.clone() });
                     }
                 }
@@ -103,24 +106,22 @@ fn conditions(state: &State, entry: &PackageEntry) -> Vec<(Outage, Condition)> {
         return Vec::new();
     };
     let in_maintenance = state.maintenance.of(package).is_some();
-    let down = |why, grace| if in_maintenance { Condition::Unknown } else { Condition::Down { why, grace } };
+    let down = |why, is_planned| if in_maintenance { Condition::Unknown } else { Condition::Down { why, is_planned } };
     let mut all = Vec::new();
     if view.is_missed() {
         let is_waiting = entry.owner.is_none() && entry.failing_since.is_none();
         let is_orderly = is_changing(state, entry, view.state)
             || (is_waiting && bases(state, entry).into_iter().any(|base| is_base_changing(state, base)));
         let why = format!("clients are not served ({})", view.headline());
-        let grace = if is_orderly { TRANSITION_GRACE } else { GRACE };
-        all.push((Outage { package: package.clone(), node: None }, down(why, grace)));
+        all.push((Outage { package: package.clone(), node: None }, down(why, is_orderly)));
     }
     for node in &entry.definition.nodes {
         let Some(id) = state.node_named(node) else { continue };
         let condition = match entry.every_node.get(&id).map(|report| (report.condition, &report.note)) {
             Some((LocalHealth::Ill, note)) => {
-                let grace = if is_in_transition(state, entry, id) { TRANSITION_GRACE } else { GRACE };
-                down(format!("the every-node resources on {node} are down: {note}"), grace)
+                down(format!("the every-node resources on {node} are down: {note}"), is_in_transition(state, entry, id))
             }
-            _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, GRACE),
+            _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, false),
             // A failover makes the other copies stale, so it must not count as their recovery.
             _ if Group::of(state, entry).is_some_and(|group| group.primary().is_none()) => Condition::Unknown,
             Some((LocalHealth::Coming, _)) => Condition::Unknown,

@@ -90,6 +90,22 @@ fn a_slow_every_node_start_gets_a_minute_and_so_do_its_dependents() {
 }
 
 #[test]
+fn the_time_of_a_slow_start_does_not_count_against_the_gap_before_the_assignment() {
+    let mut log = Log::three();
+    let mut definition = package("p1", "10.0.0.100", &[0, 1]);
+    definition.resources[1].on = On::EveryNode;
+    log.say(Command::DefinePackage { definition, replaces: Some(log.state.packages[&p1()].revision) });
+    log.run();
+    let mut detector = OutageDetector::default();
+    for (condition, seconds) in [(LocalHealth::Coming, 15), (LocalHealth::Well, 9)] {
+        let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
+        log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
+        assert_eq!(pass(&mut log, &mut detector, seconds), NONE);
+    }
+    assert_eq!(pass(&mut log, &mut detector, 1), ["unavailable"]);
+}
+
+#[test]
 fn a_dead_every_node_copy_is_reported_on_a_standby_and_on_the_owner() {
     let mut log = Log::three();
     let mut definition = package("p1", "10.0.0.100", &[0, 1]);
