@@ -20,6 +20,9 @@ impl<P: Platform> LocalPackages<P> {
             let line = report.line();
             tracing::info!(package = %part.package, "{line}");
             self.cx.platform.log_line(&part.package, &line);
+            runner.is_stopping_on_request = report.phase == Phase::Stopping
+                && (runner.is_stopping_on_request || runner.grounds.is_some_and(Grounds::yields));
+            runner.has_outdated_report |= runner.is_stopping_on_request;
             let condition = local(report, self.cx.platform.wall());
             runner.condition = Some(condition.keeping_the_cause(runner.condition.as_ref()));
             runner.unreported.extend(runner.course.take());
@@ -32,11 +35,21 @@ impl<P: Platform> LocalPackages<P> {
     /// Proposes the condition, unless the log has it.
     pub(super) fn report_condition(&mut self, part: &Part) {
         let node = self.cx.me;
-        let runner = self.runners.get_mut(part);
+        let mut runner = self.runners.get_mut(part);
+        if let Some(runner) =
+            runner.as_mut().filter(|runner| runner.has_outdated_report && !runner.is_stopping_on_request)
+        {
+            let is_stored = |state: &State| unreported(state, node, &part.package, None).is_some();
+            runner.has_outdated_report = self.cx.read(is_stored);
+        }
         // An intentional stop must not be reported as unhealthy.
-        let here = runner
-            .as_ref()
-            .map(|runner| runner.condition.as_ref().filter(|_| !runner.grounds.is_some_and(Grounds::yields)));
+        let here = runner.as_ref().and_then(|runner| {
+            if runner.grounds.is_some_and(Grounds::yields) {
+                Some(None)
+            } else {
+                (!runner.has_outdated_report).then_some(runner.condition.as_ref())
+            }
+        });
         let Some(report) = self.cx.read(|state| unreported(state, node, &part.package, here)) else {
             if let Some(runner) = runner {
                 runner.unreported.clear();

@@ -29,6 +29,10 @@ pub(super) struct Runner {
     was_handed_over: bool,
     /// The latest report of an every-node supervisor.
     pub condition: Option<LocalReport>,
+    /// The every-node supervisor is carrying out a requested stop, which continues even if the request is cancelled.
+    pub is_stopping_on_request: bool,
+    /// The log's report precedes a requested stop. It is withdrawn before the next start is reported, which is then a first start.
+    pub has_outdated_report: bool,
     /// The last definite result of [`Supervisor::is_service_down`].
     is_service_down: bool,
     /// State changes of the every-node resources that are not yet in the log.
