@@ -40,6 +40,29 @@ pub(super) async fn wait<T>(
     result
 }
 
+/// Follows the packages that a finished move has displaced. A fault or maintenance during the move may have left them no node.
+pub(super) async fn wait_for_displaced(
+    client: &Client,
+    out: &Out,
+    forced: &mut ForcedStops,
+    displaced: &[PackageName],
+    since: LogIndex,
+) -> Result<(), Failed> {
+    let mut result = Ok(());
+    for package in displaced {
+        let forecast: Forecast = client.after_change().get("/v1/plan?pending=true").await?;
+        let has_target = forecast.packages.iter().any(|one| one.package == *package && one.to.is_some());
+        let goal = |view: &PackageView| match view.state {
+            StateWord::FailingOver if !has_target => {
+                GoalStatus::Missed(format!("the displaced package '{package}' is {}", view.headline()))
+            }
+            _ => restarted(view, since),
+        };
+        result = both(result, forced.follow(client, out, package, since, goal).await.map(drop));
+    }
+    result
+}
+
 /// Combines two results, keeping the first exit code and both messages.
 pub(super) fn both(first: Result<(), Failed>, second: Result<(), Failed>) -> Result<(), Failed> {
     match (first, second) {

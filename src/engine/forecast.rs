@@ -73,23 +73,25 @@ pub struct PackageForecast {
 /// # Errors
 /// The cluster would refuse the command, or there is no such node.
 pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
-    predict(state, seen, supposed, by).map(|prediction| prediction.forecast)
+    predict(state, seen, Some(supposed), by).map(|prediction| prediction.forecast)
 }
 
+/// Without a supposition, predicts the result of the changes in progress.
 pub(crate) fn predict(
     state: &State,
     seen: &Observations,
-    supposed: &Supposition,
+    supposed: Option<&Supposition>,
     by: &str,
 ) -> Result<Prediction, Rejected> {
     let mut simulation = Simulation { state: state.clone(), seen: seen.clone(), by: by.to_owned(), notes: Vec::new() };
     let mut unconfirmed = None;
     match supposed {
-        Supposition::NodeLost(name) => {
+        None => {}
+        Some(Supposition::NodeLost(name)) => {
             simulation.lose(name)?;
             unconfirmed = simulation.take_over(name).is_some_and(|me| !state.fences_automatically(me)).then_some(name);
         }
-        Supposition::Said(command) => {
+        Some(Supposition::Said(command)) => {
             simulation.apply(command.clone())?;
         }
     }

@@ -24,6 +24,26 @@ pub struct Load<'s> {
     apart: usize,
 }
 
+/// Where packages are still owned. Unlike in [`Occupancy`], a package that is halted or moving counts until it is released.
+pub(crate) struct Owners<'s>(Occupancy<'s>);
+
+impl<'s> Owners<'s> {
+    pub(crate) fn of(state: &'s State) -> Self {
+        let mut all = Occupancy::default();
+        if state.packages.values().any(|entry| !entry.definition.wishes.apart_from.is_empty()) {
+            for (entry, owner) in state.packages.values().filter_map(|entry| Some((entry, entry.owner.as_ref()?))) {
+                all.put(entry, owner.node);
+            }
+        }
+        Self(all)
+    }
+
+    /// Whether `node` owns no package from which this one must be apart.
+    pub(crate) fn is_separate(&self, entry: &PackageEntry, node: NodeId) -> bool {
+        self.0.on(node).bears(entry, None).is_ok()
+    }
+}
+
 /// Where a package is, or is moving to.
 fn seat(entry: &PackageEntry) -> Option<NodeId> {
     let owner = entry.owner.as_ref()?;

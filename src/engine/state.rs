@@ -156,6 +156,9 @@ pub struct State {
     /// The leader's findings about packages whose owner reports them as running, from level 4 on.
     #[serde(default, skip_serializing_if = "ServiceProblems::is_empty")]
     pub service_problems: ServiceProblems,
+    /// The latest ownership of each package that a forced move has ended, from level 5 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub displaced: BTreeMap<PackageName, Token>,
     /// The settings of two-node mode, from level 4 on.
     #[serde(default, skip_serializing_if = "TwoNode::is_unused")]
     pub two_node: TwoNode,

@@ -1,5 +1,7 @@
 //! Operations on packages that constrain each other: each interrupts only what it must, and waits only for what can happen.
 
+use std::path::PathBuf;
+
 use serde_json::Value;
 
 use super::bench::Bench;
@@ -21,7 +23,9 @@ fn token(bench: &Bench, package: &str) -> Value {
 /// A companion of `db`, whose every-node program becomes healthy three seconds later on n1 than on n2.
 fn companion(bench: &Bench, version: &str) -> String {
     let ready = format!("{}/ready.{version}.$PKG_NODE", bench.lab.scratch().display());
-    let command = format!("[ $PKG_NODE != n1 ] || sleep 3; touch {ready}; exec sleep {version}");
+    let command = format!(
+        "[ $PKG_NODE != n1 ] || sleep 3; touch {ready}; trap 'rm {ready}; sleep 1; exit' TERM; sleep {version} & wait"
+    );
     let proxy = program("proxy", &["/bin/sh", "-c", &command]);
     let check = format!("check = {{ command = ['/bin/sh', '-c', 'test -e {ready}'], every = '200ms' }}");
     format!("with = ['db']\n{proxy}on = 'every-node'\nupdate_watch = '1s'\n{check}\n{}", sleeper("app", "1002"))
@@ -42,6 +46,9 @@ fn operations_on_a_companion_leave_its_base_alone() {
     expect(ctl(&bench, "doctor"), 1, "`pkgctl run app`");
     expect(ctl(&bench, "run app"), 0, "runs on n1");
     assert_eq!(token(&bench, "db"), before, "the companion's stop has moved its base");
+    expect(ctl(&bench, "halt app"), 0, "stopped");
+    expect(ctl(&bench, "run app"), 0, "runs on n1");
+    assert_eq!(token(&bench, "db"), before, "a start during the companion's stop has moved its base");
 }
 
 #[lab]
@@ -68,4 +75,36 @@ fn a_forced_move_swaps_two_packages_that_must_be_apart() {
     expect(ctl(&bench, "move main --force"), 0, "moved from n1 to n2");
     assert!(pid(&bench, "n2", "1001").is_some() && pid(&bench, "n1", "1002").is_some());
     assert!(!bench.lab.scratch().join("overlap").exists(), "they shared a node");
+}
+
+/// Starts `main` on n1 and `spare` on n2. The stop of `spare` lasts until the returned file exists.
+fn start_apart(bench: &Bench) -> PathBuf {
+    bench.until("the cluster has level 5", || bench.cluster()["cluster"]["level"].as_u64() >= Some(5));
+    let gate = bench.lab.scratch().join("gate");
+    let script = format!("trap 'until [ -e {} ]; do sleep 0.1; done; exit' TERM; sleep 1002 & wait", gate.display());
+    let server = program("server", &["/bin/sh", "-c", &script]);
+    start(bench, "main", &sleeper("server", "1001"));
+    start(bench, "spare", &format!("apart_from = ['main']\npriority = -10\n{server}"));
+    gate
+}
+
+#[lab]
+fn a_forced_move_ends_when_the_displaced_package_cannot_restart() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    let gate = start_apart(&bench);
+    start(&bench, "app", &format!("with = ['spare']\npriority = -10\n{}", sleeper("app", "1003")));
+    expect(ctl(&bench, "maintenance on app"), 0, "maintenance");
+    expect(ctl(&bench, "move main --force"), 4, "stays on n1");
+    expect(ctl(&bench, "maintenance off app"), 0, "maintenance");
+    expect(ctl(&bench, "halt app"), 0, "stopped");
+
+    let (code, output) = std::thread::scope(|scope| {
+        let moving = scope.spawn(|| ctl(&bench, "move main --force"));
+        bench.until("spare is stopping", || ctl(&bench, "status spare").1.contains("preempted"));
+        expect(ctl(&bench, "maintenance on spare"), 0, "maintenance");
+        std::fs::write(&gate, "").unwrap();
+        moving.join().unwrap()
+    });
+    assert!(output.contains("moved from n1 to n2"), "{output}");
+    expect((code, output), 1, "the displaced package 'spare' is failing over: in maintenance");
 }

@@ -39,6 +39,9 @@ pub struct PlanQuery {
     /// End the maintenance of this node.
     resume_node: Option<String>,
     node: Option<String>,
+    /// Change nothing, and let the changes in progress complete.
+    #[serde(default)]
+    pending: bool,
     #[serde(default)]
     force: bool,
 }
@@ -49,20 +52,20 @@ pub(super) async fn plan<D: Backend>(
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
 ) -> Result<Json<Prediction>, ApiError> {
-    preview(&backend, &by, |state, local| wanted.read(state, local, &by)).await
+    preview(&backend, &by, |state, local| (!wanted.pending).then(|| wanted.read(state, local, &by)).transpose()).await
 }
 
 /// Forecasts the effects of a hypothetical event on the latest state.
 async fn preview<D: Backend>(
     backend: &D,
     by: &str,
-    suppose: impl FnOnce(&ClusterState, &Local) -> Result<Supposition, ApiError>,
+    suppose: impl FnOnce(&ClusterState, &Local) -> Result<Option<Supposition>, ApiError>,
 ) -> Result<Json<Prediction>, ApiError> {
     backend.linearize().await?;
     let (local, wall) = (backend.local(), backend.wall());
     let answer = backend.read(|state| {
         let supposed = suppose(state, &local)?;
-        predict(state, &observations(state, &local, wall), &supposed, by).map_err(ApiError::from)
+        predict(state, &observations(state, &local, wall), supposed.as_ref(), by).map_err(ApiError::from)
     });
     answer.map(Json)
 }
@@ -75,7 +78,7 @@ pub(super) async fn of_definition<D: Backend>(
 ) -> Result<Json<Prediction>, ApiError> {
     let suppose = |state: &ClusterState, _: &Local| {
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
-        Ok(Supposition::Said(Command::DefinePackage { definition, replaces }))
+        Ok(Some(Supposition::Said(Command::DefinePackage { definition, replaces })))
     };
     preview(&backend, &by, suppose).await
 }

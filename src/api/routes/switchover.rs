@@ -39,6 +39,9 @@ pub(crate) struct WithEffects<T> {
     /// Packages that stop and are expected to start again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub restarting: Vec<PackageName>,
+    /// Packages that a forced move displaces, with their dependents. They are expected to start again after the move.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<PackageName>,
     /// Packages that stop and cannot start again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stopping: Vec<PackageName>,
@@ -49,7 +52,7 @@ pub(crate) struct WithEffects<T> {
 
 impl<T> WithEffects<T> {
     pub(super) fn none(answer: T) -> Self {
-        Self { answer, restarting: Vec::new(), stopping: Vec::new(), warnings: Vec::new() }
+        Self { answer, restarting: Vec::new(), displaced: Vec::new(), stopping: Vec::new(), warnings: Vec::new() }
     }
 }
 
@@ -88,6 +91,7 @@ pub(super) async fn switch<D: Backend>(
     let chosen =
         backend.read(|state| choose_or_displace(&survey.applied_to(state), &package, to, &barred, &by.0, force))?;
     let warnings = copy_warnings(&backend, &affected, Some(&chosen.to));
+    let own = affected.clone();
     if let Command::MoveDisplacing { displaced, .. } = &chosen.command {
         let is_displaced = |entry: &PackageEntry| displaced.iter().any(|(name, _)| *name == entry.definition.name);
         affected.extend(backend.read(|state| super::preflight::affected(state, is_displaced)));
@@ -95,7 +99,9 @@ pub(super) async fn switch<D: Backend>(
     let Json(changed) = change(&backend, chosen.command, by).await?;
     affected.remove(&package);
     let moving = Moving { package, index: changed.index, from: chosen.from, to: chosen.to };
-    Ok(Json(WithEffects { warnings, ..with_effects(&backend, &affected, moving) }))
+    let mut effects = WithEffects { warnings, ..with_effects(&backend, &affected, moving) };
+    effects.displaced = effects.restarting.extract_if(.., |name| !own.contains_key(name)).collect();
+    Ok(Json(effects))
 }
 
 /// A request to move all packages off a node.

@@ -90,7 +90,10 @@ async fn complete(
     let moving = &started.answer;
     // The dependents come first: if one fails to start, the package moves back.
     let dependents = effects::wait(client, out, forced, started, moving.index).await;
-    match forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await {
+    let moved = forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await;
+    let displaced = effects::wait_for_displaced(client, out, forced, &started.displaced, moving.index).await;
+    let dependents = effects::both(dependents, displaced);
+    match moved {
         Ok(view) => dependents.map(|()| view),
         Err(failed) => {
             let more = failure(client, moving).await.into_iter().chain(dependents.err().map(|more| more.message));

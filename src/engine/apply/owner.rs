@@ -5,7 +5,7 @@ use super::step::{NewEvent, Step, clip};
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
 use crate::engine::event::ResourceStep;
 use crate::engine::marker::forced_stop;
-use crate::engine::occupancy::Load;
+use crate::engine::occupancy::{Load, Owners};
 use crate::engine::reason::Reason;
 use crate::engine::retry::Failures;
 use crate::engine::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
@@ -52,6 +52,7 @@ pub(super) fn switch(
     step.record(NewEvent::new("moving", why.clone()).package(package).node(Some(name.clone())));
     for (other, token) in displaced {
         give_way(step, other, *token, &Reason::GivesWay { to: package.clone(), node: name.clone() })?;
+        step.state.displaced.insert(other.clone(), *token);
     }
     Ok(Reply::Done)
 }
@@ -120,6 +121,10 @@ pub(super) fn release(
     let Some(switch) = moving_to else { return Ok(Reply::Done) };
     let Some(next) = live_session_of(step, switch.to) else { return Ok(Reply::Done) };
     let Ok(name) = step.may_own(package, switch.to) else { return Ok(Reply::Done) };
+    // The planner assigns the package once the other one has stopped.
+    if step.state.level >= Level::FIFTH && !Owners::of(step.state).is_separate(step.package(package)?, switch.to) {
+        return Ok(Reply::Done);
+    }
     step.give(package, next, switch.to, &switch.why);
     step.record(NewEvent::new("moved", switch.why).package(package).node(Some(name)));
     Ok(Reply::Token(step.state.token_at(step.index)))

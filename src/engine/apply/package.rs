@@ -217,6 +217,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.packages.remove(package);
     step.state.owed_stops.remove(package);
     step.state.evidence.remove(package);
+    step.state.displaced.remove(package);
     step.state.maintenance.packages.remove(package);
     if step.state.level >= Level::FOURTH {
         for node in step.state.maintenance.nodes.values_mut() {

@@ -138,8 +138,13 @@ pub(crate) fn displacement<'s>(
     let full = placement.ruled_out.iter().filter(is_crowded).filter(|ruled| to.is_none_or(|to| *to == ruled.name));
     full.filter_map(|ruled| state.node_named(&ruled.name)).filter(|node| *node != owner).find_map(|node| {
         let victims = choose_victims(state, occupancy, entry, node)?;
-        let is_settled = !victims.is_empty() && victims.iter().all(|(_, owner)| owner.moving_to.is_none());
-        is_settled.then(|| (node, victims.iter().map(|(name, owner)| ((*name).clone(), owner.token)).collect()))
+        // A companion in maintenance would stay behind.
+        let can_leave = |(name, owner): &(&PackageName, &Ownership)| {
+            let mut companions = state.packages.get(*name).into_iter().flat_map(|victim| companions(state, victim));
+            owner.moving_to.is_none() && companions.all(|one| state.maintenance.of(&one.definition.name).is_none())
+        };
+        (!victims.is_empty() && victims.iter().all(can_leave))
+            .then(|| (node, victims.iter().map(|(name, owner)| ((*name).clone(), owner.token)).collect()))
     })
 }
 

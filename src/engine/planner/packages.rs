@@ -9,13 +9,13 @@ use super::{Decision, Draft, ENDING_LASTS, FAILURE_LASTS, Note, Observations, Pl
 use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
 use crate::engine::everywhere::{LocalHealth, condition, first_start, is_in_transition};
-use crate::engine::occupancy::Load;
+use crate::engine::occupancy::{Load, Owners};
 use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, no_ping, stays, unreached};
 use crate::engine::preflight::is_reserved;
 use crate::engine::reason::{Reason, unheard};
 use crate::engine::replication::Group;
 use crate::engine::retry::{Failures, is_over};
-use crate::engine::state::{Desired, Eligibility, Ownership, PackageEntry, State};
+use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
 use crate::engine::{Command, Level, NodeId, SessionId, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, Preference};
 
@@ -73,6 +73,7 @@ fn silence(state: &State, seen: &Observations, node: NodeId) -> String {
 
 fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
     let (state, seen) = (draft.state, draft.seen);
+    let owners = Owners::of(state);
     let owned = draft.wanted().into_iter().filter(|_| state.standalone_wait().is_none());
     owned
         .filter_map(|(name, entry)| {
@@ -88,6 +89,10 @@ fn takeovers(draft: &mut Draft<'_>, session: SessionId) -> Vec<Takeover> {
             }
             let to = draft.place(entry).candidates.into_iter().next()?;
             draft.occupancy.put(entry, to.node);
+            // The package is assigned separately once the other one has stopped.
+            if !owners.is_separate(entry, to.node) {
+                return None;
+            }
             let (from, next) = (state.nodes.get(&owner.node)?.name.clone(), to.name);
             let why = match unheard_port(state, seen, owner.node) {
                 Some(port) => Reason::Unheard { owner: from, port, next },
@@ -271,7 +276,7 @@ pub(super) fn cancel_stale_shutdowns(state: &State, seen: &Observations, plan: &
 pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
     let (state, seen) = (draft.state, draft.seen);
     let mut present = draft.occupancy.clone();
-    let departing = departing(state);
+    let owners = Owners::of(state);
     let leaving = |(_, entry): &(_, &PackageEntry)| entry.owner.is_some() && is_leaving(state, entry);
     let unsettled = draft.wanted().into_iter().filter(|one| one.1.owner.is_none() || leaving(one));
     let unsettled: Vec<_> = unsettled.collect();
@@ -319,7 +324,7 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
             }
             Some(to) => {
                 draft.occupancy.put(entry, to.node);
-                let is_separate = departing.get(&to.node).is_none_or(|load| load.bears(entry, None).is_ok());
+                let is_separate = owners.is_separate(entry, to.node);
                 if is_separate && present.on(to.node).bears(entry, state.capacities.get(&to.node)).is_ok() {
                     present.put(entry, to.node);
                     plan.decisions.push(assign(name, entry, to, last_primary == Some(to.node)));
@@ -336,23 +341,12 @@ pub(super) fn assign_unowned(draft: &mut Draft<'_>, plan: &mut Plan) {
     }
 }
 
-/// The packages that still run on each node, although they no longer count towards its load.
-fn departing(state: &State) -> BTreeMap<NodeId, Load<'_>> {
-    let mut all: BTreeMap<NodeId, Load<'_>> = BTreeMap::new();
-    for entry in state.packages.values() {
-        if let Some(owner) =
-            entry.owner.as_ref().filter(|it| it.moving_to.is_some() || entry.desired == Desired::Halted)
-        {
-            all.entry(owner.node).or_default().put(entry);
-        }
-    }
-    all
-}
-
-/// Whether a package that was already waiting for capacity leaves it to one that may have to return. A failover does not wait.
+/// Whether a package that was displaced, or already waiting for capacity, leaves it to one that may have to return. A failover does
+/// not wait.
 fn yields_to_switchover(draft: &Draft<'_>, entry: &PackageEntry, node: NodeId) -> bool {
     let (state, now) = (draft.state, draft.seen.wall);
-    entry.unowned.as_ref().is_some_and(|cause| is_over(WAITING_AFTER, cause.since, now))
+    let was_displaced = state.displaced.get(&entry.definition.name) == Some(&entry.last_token);
+    (was_displaced || entry.unowned.as_ref().is_some_and(|cause| is_over(WAITING_AFTER, cause.since, now)))
         && state.origin(entry).is_none()
         && is_reserved(state, entry, node, &draft.occupancy, now)
 }

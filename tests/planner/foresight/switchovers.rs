@@ -265,6 +265,21 @@ fn a_waiting_package_does_not_take_the_place_to_which_a_failed_move_returns() {
 }
 
 #[test]
+fn a_displaced_package_does_not_take_the_place_to_which_a_failed_move_returns() {
+    let mut world = World::with(&["nodes = ['n1', 'n2']", "nodes = ['n1', 'n2']\npriority = -1\napart_from = ['p1']"]);
+    world.break_on(1, &[2]);
+    let token = |number| world.state.packages[&name(number)].last_token;
+    let displaced = vec![(name(2), token(2))];
+    let command =
+        Command::MoveDisplacing { package: name(1), token: token(1), to: NodeId(2), why: "asked".into(), displaced };
+    assert_eq!(world.commit(command), Reply::Done);
+    world.settle().unwrap();
+    assert_eq!(world.places(), [1, 2]);
+    let of_displaced = world.state.events.iter().filter(|event| event.package == Some(name(2)));
+    assert!(of_displaced.filter(|event| event.what == "assigned").all(|event| event.node == Some(node(2))));
+}
+
+#[test]
 fn a_dependent_restarts_on_its_node_when_its_base_moves() {
     let mut world = World::with(&["", "after = ['p1']"]);
     for (number, to) in [(2, 3), (1, 2)] {

@@ -60,7 +60,8 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
 #[test]
 fn overlapping_operations_spare_bystanders_and_roll_back_bad_updates() {
     let options = Options { overlap: true, ..Options::default() };
-    for seed in 0..8 {
+    // The high seeds assign a package to a node that shuts down, or where a package with `apart_from` is still stopping.
+    for seed in (0..8).chain([293, 479, 648]) {
         assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
     }
 }
