@@ -69,6 +69,14 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
     let view = forced
         .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
         .await?;
+    if matches!(scope, StopScope::Everywhere) {
+        for node in view.nodes.iter().filter(|node| !node.resources.is_empty()) {
+            out.warn(&format!(
+                "the every-node resources on {} have not stopped yet; `pkgctl status {package}` shows them until they have",
+                node.name
+            ));
+        }
+    }
     out.value(&forced.added_to(view));
     Ok(())
 }
