@@ -46,7 +46,8 @@ fn operations_on_a_companion_leave_its_base_alone() {
     expect(ctl(&bench, "doctor"), 1, "`pkgctl run app`");
     expect(ctl(&bench, "run app"), 0, "runs on n1");
     assert_eq!(token(&bench, "db"), before, "the companion's stop has moved its base");
-    expect(ctl(&bench, "halt app"), 0, "stopped");
+    expect(ctl(&bench, "halt app --no-wait"), 0, "stopped");
+    bench.until("app is halted", || ctl(&bench, "status app").1.contains("halted"));
     expect(ctl(&bench, "run app"), 0, "runs on n1");
     assert_eq!(token(&bench, "db"), before, "a start during the companion's stop has moved its base");
 }
@@ -107,4 +108,16 @@ fn a_forced_move_ends_when_the_displaced_package_cannot_restart() {
     });
     assert!(output.contains("moved from n1 to n2"), "{output}");
     expect((code, output), 1, "the displaced package 'spare' is failing over: in maintenance");
+}
+
+#[lab]
+fn a_halt_waits_for_the_every_node_resources() {
+    let Some(bench) = cluster(&["n1", "n2", "n3"]) else { return };
+    let scratch = bench.lab.scratch();
+    let script = format!("trap 'sleep 2; touch {}/ended.$PKG_NODE; exit' TERM; sleep 1002 & wait", scratch.display());
+    let proxy = program("proxy", &["/bin/sh", "-c", &script]);
+    start(&bench, "app", &format!("{proxy}on = 'every-node'\n{}", sleeper("app", "1001")));
+    bench.until("the standby's proxy runs", || pid(&bench, "n2", "1002").is_some());
+    expect(ctl(&bench, "halt app"), 0, "stopped in the whole cluster");
+    assert!(scratch.join("ended.n1").exists() && scratch.join("ended.n2").exists());
 }

@@ -69,14 +69,6 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
     let view = forced
         .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
         .await?;
-    if matches!(scope, StopScope::Everywhere) {
-        for node in view.nodes.iter().filter(|node| !node.resources.is_empty()) {
-            out.warn(&format!(
-                "the every-node resources on {} have not stopped yet; `pkgctl status {package}` shows them until they have",
-                node.name
-            ));
-        }
-    }
     out.value(&forced.added_to(view));
     Ok(())
 }
@@ -90,6 +82,10 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_d
     let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
+        // A node withdraws its report once its every-node resources have stopped.
+        (StopScope::Everywhere, _, StateWord::Halted) if view.nodes.iter().any(|node| !node.resources.is_empty()) => {
+            GoalStatus::Wait
+        }
         (StopScope::Everywhere, _, StateWord::Halted) => {
             GoalStatus::Reached(format!("package '{name}' is stopped in the whole cluster; {again}"))
         }
