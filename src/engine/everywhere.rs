@@ -78,6 +78,12 @@ pub(crate) fn is_in_transition(state: &State, entry: &PackageEntry, node: NodeId
     condition(entry, node) == Some(LocalHealth::Coming) || updated == Some(&Target::Node(node))
 }
 
+/// Whether an update or restart in progress has yet to replace the every-node resources on `node`.
+pub(crate) fn awaits_update(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
+    let progress = state.rollout_progress(&entry.definition.name);
+    progress.is_some_and(|progress| progress.pending.contains(&Target::Node(node)))
+}
+
 /// Why the every-node resources cannot serve clients on `node`, such as `haproxy ended with exit code 1`.
 pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
     match condition(entry, node)? {

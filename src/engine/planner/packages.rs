@@ -8,7 +8,7 @@ use super::constraints::preempt;
 use super::{Decision, Draft, ENDING_LASTS, FAILURE_LASTS, Note, Observations, Plan, Step};
 use crate::engine::command::Takeover;
 use crate::engine::dependencies::{bases, companions, is_leaving, lack, survives};
-use crate::engine::everywhere::{LocalHealth, condition, first_start, is_in_transition};
+use crate::engine::everywhere::{LocalHealth, awaits_update, condition, first_start, is_in_transition};
 use crate::engine::occupancy::{Load, Owners};
 use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, no_link, no_ping, stays, unreached};
 use crate::engine::preflight::is_reserved;
@@ -253,8 +253,9 @@ fn move_cause(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<
     // An update moves a package away before it restarts every-node resources, but not when it only adds them.
     let is_added =
         condition(entry, node) == Some(LocalHealth::Coming) && state.rollout_progress(&entry.definition.name).is_some();
-    let of_companions =
-        || companions(state, entry).into_iter().find_map(|one| unless_planned(one, is_in_transition(state, one, node)));
+    // An update of a companion may be its repair. It reaches the owner last, so a healthy standby is no reason to stop the base.
+    let is_changing = |one: &PackageEntry| is_in_transition(state, one, node) || awaits_update(state, one, node);
+    let of_companions = || companions(state, entry).into_iter().find_map(|one| unless_planned(one, is_changing(one)));
     leaves.or_else(|| unless_planned(entry, is_added).or_else(of_companions).map(MoveCause::Unreached))
 }
 
