@@ -28,9 +28,8 @@ pub fn print(binary: PathBuf, packages: usize) -> Result<()> {
 
     let before = cpu_by_thread(lab)?;
     eprintln!("{packages} packages: powering off {}", NODES[2]);
-    let lost_at = lab.power_off(NODES[2])?;
-    let teardown = Moment::now().since(lost_at).as_secs_f64();
-    let total = all_up(lost_at, &SURVIVORS)?;
+    let (teardown, total) = testbed.lose_last_node(&crowd)?;
+    let total = total.context("some packages did not fail over")?;
     let after = cpu_by_thread(lab)?;
 
     println!("{packages} packages, of which {moved} fail over");

@@ -82,8 +82,7 @@ impl Testbed {
 
         let (lost, left) = (NODES[2], &NODES[..2]);
         let before = self.roll(&crowd)?;
-        let at = self.cluster.lab.power_off(lost)?;
-        measured.loss = self.until(&crowd, at, |roll| roll.up_on(left) >= self.packages);
+        measured.loss = self.lose_last_node(&crowd)?.1;
         measured.disturbed = self.roll(&crowd)?.disturbed(&before, left).len();
         self.say(&format!("all up after the loss: {}; {} disturbed", seconds(measured.loss), measured.disturbed));
         self.cluster.lab.power_on(lost)?;
@@ -100,6 +99,18 @@ impl Testbed {
         measured.power = self.until(&crowd, at, |roll| roll.up_anew(&before) >= self.packages);
         self.say(&format!("all up after a power loss of all: {}", seconds(measured.power)));
         Ok(measured)
+    }
+
+    /// Powers the last node off. Returns the seconds until its processes are gone, and until all packages run on the other nodes.
+    /// The first can take longer, so both are awaited at once.
+    pub fn lose_last_node(&self, crowd: &Crowd) -> Result<(f64, Option<f64>)> {
+        let lab = &self.cluster.lab;
+        let at = Moment::now();
+        std::thread::scope(|scope| {
+            let teardown = scope.spawn(|| lab.power_off(NODES[2]).map(|_| Moment::now().since(at).as_secs_f64()));
+            let failover = self.until(crowd, at, |roll| roll.up_on(&NODES[..2]) >= self.packages);
+            Ok((teardown.join().expect("powering off does not panic")?, failover))
+        })
     }
 
     /// The seconds from `since` until the first node's status meets the condition.
