@@ -296,6 +296,18 @@ mod tests {
     }
 
     #[test]
+    fn a_template_with_a_new_address_assumes_no_interface_unless_the_address_has_no_subnet() {
+        for (ip, device) in [("192.0.2.9/26", ""), ("192.0.2.9/32", "eth0")] {
+            for template in ["nginx", "haproxy", "postgresql-replicated", "template", "aws"] {
+                let verb = verb(&format!("--template {template} --ip {ip}"));
+                let package = validate(&templates::fill(template, &verb.package, &nodes(), &verb).unwrap()).unwrap();
+                let address = package.resources.iter().find_map(|resource| resource.kind.hold().address()).unwrap();
+                assert_eq!(address.device, device, "{template}");
+            }
+        }
+    }
+
+    #[test]
     fn every_template_is_embedded_and_takes_the_name_nodes_and_address() {
         let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/pkg-templates")).unwrap();
         for file in files.map(|entry| entry.unwrap().path()) {

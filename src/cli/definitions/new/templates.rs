@@ -1,5 +1,6 @@
 //! The files of pkg-templates/, embedded for `pkgctl new --template`.
 
+use ipnet::IpNet;
 use regex_lite::{NoExpand, Regex};
 use toml::Value;
 
@@ -59,6 +60,14 @@ pub(super) fn fill(template: &str, name: &PackageName, nodes: &[String], verb: &
         text = regex(r#"(?m)^device = "eth0".*\n"#).replace_all(&text, "").into_owned();
         let addresses = regex(r"(?m)^address = .*\n");
         text = addresses.replace_all(&text, |found: &regex_lite::Captures<'_>| format!("{}{line}\n", &found[0])).into();
+    } else if !verb.ip.is_empty() {
+        // Each node then uses its interface on the address's subnet, which a host address does not have.
+        let on_subnet = regex(r#"(?m)^(address = "([^"]*)".*\n)device = "eth0".*\n"#);
+        let without_device = |found: &regex_lite::Captures<'_>| {
+            let is_host = found[2].parse::<IpNet>().is_ok_and(|net| net.prefix_len() == net.max_prefix_len());
+            if is_host { found[0].to_owned() } else { found[1].to_owned() }
+        };
+        text = on_subnet.replace_all(&text, without_device).into_owned();
     }
     let text = regex(r#"(?m)^name = "[^"]*""#).replace(&text, format!("name = \"{name}\""));
     let nodes = format!("nodes = {}", Value::from(nodes.to_vec()));
