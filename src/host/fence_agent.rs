@@ -188,7 +188,11 @@ async fn communicate(child: &mut Child, input: &str, hidden: Vec<String>, within
         Ok(Ok(code)) => FenceSaid::Ran { code, output },
         Ok(Err(why)) => FenceSaid::Failed { why },
         Err(_elapsed) => {
-            let said = if output.is_empty() { String::new() } else { format!("; output so far: {output}") };
+            let said = if output.is_empty() {
+                String::new()
+            } else {
+                format!("; output so far: {}", crate::engine::output::quoted(&output))
+            };
             FenceSaid::Failed {
                 why: format!("the command timed out after {}{said}", humantime::format_duration(within)),
             }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use futures::future::join_all;
 
 use super::body::{Body, By, PathName};
 use super::packages::change;
+use super::permits::is_admin;
 use super::{confirm_off, two_node};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -17,6 +18,7 @@ use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::fence::levels::DeviceView;
 use crate::engine::fence::metadata::{Metadata, leaves_node_running, needs_unfencing, not_a_power_switch};
 use crate::engine::fence::{FenceDevice, LeveledDevice};
+use crate::engine::operator::Grant;
 use crate::engine::state::State as ClusterState;
 use crate::engine::{Command, NodeId, Rejected};
 use crate::package::NodeName;
@@ -24,7 +26,7 @@ use crate::package::NodeName;
 type Answer<T> = Result<Json<T>, ApiError>;
 
 /// `GET /v1/fences`: every node's fencing status, without secrets.
-pub async fn list<D: Backend>(State(backend): State<D>) -> Answer<Vec<FenceView>> {
+pub async fn list<D: Backend>(State(backend): State<D>, granted: Option<Extension<Grant>>) -> Answer<Vec<FenceView>> {
     backend.linearize().await?;
     Ok(Json(backend.read(|state| {
         let formers =
@@ -32,14 +34,18 @@ pub async fn list<D: Backend>(State(backend): State<D>) -> Answer<Vec<FenceView>
         // A former member that has rejoined is listed only as a member.
         let formers = formers.filter(|(_, name)| state.nodes.values().all(|node| node.name != **name));
         let all = state.nodes.iter().map(|(id, node)| (id, &node.name)).chain(formers);
-        all.map(|(id, name)| view(state, *id, name)).collect()
+        all.map(|(id, name)| view(state, *id, name, mask_for(granted.as_ref()))).collect()
     })))
 }
 
-fn view(state: &ClusterState, id: NodeId, node: &NodeName) -> FenceView {
+fn mask_for(granted: Option<&Extension<Grant>>) -> fn(&FenceDevice) -> FenceDevice {
+    if is_admin(granted) { FenceDevice::masked } else { FenceDevice::harmless }
+}
+
+fn view(state: &ClusterState, id: NodeId, node: &NodeName, mask: fn(&FenceDevice) -> FenceDevice) -> FenceView {
     FenceView {
         node: node.clone(),
-        device: state.fence_devices.get(&id).map(FenceDevice::masked),
+        device: state.fence_devices.get(&id).map(mask),
         fencing: state.fencing.get(&id).cloned(),
         fenced: state.fenced.get(&id).copied(),
         waiting: state.waiting_for(id).into_iter().cloned().collect(),
@@ -78,13 +84,14 @@ pub(super) async fn add<D: Backend>(
 pub(super) async fn devices<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
+    granted: Option<Extension<Grant>>,
 ) -> Answer<Vec<DeviceView>> {
     backend.linearize().await?;
     let (_, node) = resolve_node(&backend, &given)?;
     let devices = backend.read(|state| state.fence_topology(node));
     let shown = |one: &LeveledDevice| LeveledDevice {
         level: one.level,
-        device: FenceDevice { action: devices[0].device.action, ..one.device.masked() },
+        device: FenceDevice { action: devices[0].device.action, ..mask_for(granted.as_ref())(&one.device) },
     };
     let distrusted = backend.read(|state| state.distrusted_levels(node));
     let view = |one: &LeveledDevice| DeviceView { device: shown(one), distrusted: distrusted.contains(&one.level) };

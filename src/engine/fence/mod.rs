@@ -79,6 +79,12 @@ impl FenceDevice {
         Self { options, ..self.clone() }
     }
 
+    /// A copy with only the options' values that are known to be harmless.
+    pub(crate) fn harmless(&self) -> Self {
+        let shown = |(name, value): (&String, &String)| (name.clone(), secret::shown_if_harmless(name, value));
+        Self { options: self.options.iter().map(shown).collect(), ..self.clone() }
+    }
+
     /// Masks this device's secrets in `text`.
     pub fn censor(&self, text: &str) -> String {
         let secrets: Vec<String> = self.options.iter().flat_map(|(name, value)| secrets_of(name, value)).collect();

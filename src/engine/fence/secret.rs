@@ -29,6 +29,35 @@ pub fn shown(option: &str, value: &str) -> String {
     if is_secret(option) { MASK.to_owned() } else { without_url_secrets(value) }
 }
 
+/// Like [`shown`], for a caller who may not see secrets: an option that is not known to be harmless is masked.
+pub(crate) fn shown_if_harmless(option: &str, value: &str) -> String {
+    const HARMLESS: [&str; 22] = [
+        "cipher",
+        "delay",
+        "domain",
+        "ip",
+        "ipaddr",
+        "ipport",
+        "lanplus",
+        "login_timeout",
+        "method",
+        "plug",
+        "port",
+        "power_timeout",
+        "power_wait",
+        "privlvl",
+        "region",
+        "retry_on",
+        "shell_timeout",
+        "ssl",
+        "ssl_insecure",
+        "ssl_secure",
+        "verbose",
+        "zone",
+    ];
+    if HARMLESS.contains(&option.replace('-', "_").as_str()) { shown(option, value) } else { MASK.to_owned() }
+}
+
 /// Masks `secrets` and all URL passwords in `text`. Longer secrets go first, so that a secret that contains another one
 /// is masked completely.
 pub fn strike<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String {
@@ -128,6 +157,15 @@ mod tests {
             let once = without_url_secrets(&text);
             prop_assert_eq!(without_url_secrets(&once), once.clone());
             drop(secrets_of("x", &text));
+        }
+    }
+
+    #[test]
+    fn a_viewer_sees_only_the_options_that_are_known_to_be_harmless() {
+        for (option, value, expected) in
+            [("ip", "10.0.0.9", "10.0.0.9"), ("snmp-auth", "x", MASK), ("username", "x", MASK)]
+        {
+            assert_eq!(shown_if_harmless(option, value), expected);
         }
     }
 }

@@ -73,7 +73,42 @@ pub struct FilesystemResource {
     pub unfenced: bool,
 }
 
+/// Mount options whose values are never secret.
+const HARMLESS_OPTIONS: [&str; 20] = [
+    "commit",
+    "credentials",
+    "data",
+    "dir_mode",
+    "errors",
+    "file_mode",
+    "gid",
+    "logbsize",
+    "mode",
+    "nconnect",
+    "nfsvers",
+    "port",
+    "proto",
+    "retrans",
+    "rsize",
+    "sec",
+    "timeo",
+    "uid",
+    "vers",
+    "wsize",
+];
+
 impl Spec for FilesystemResource {
+    fn mask(&mut self) {
+        for option in &mut self.options {
+            // An element can hold several options.
+            if let Some((name, value)) = option.split_once('=')
+                && (!HARMLESS_OPTIONS.contains(&name) || value.contains('='))
+            {
+                *option = format!("{name}={}", super::MASK);
+            }
+        }
+    }
+
     fn values(&self) -> Vec<(&'static str, Value)> {
         vec![
             ("device", self.device.as_str().into()),
@@ -284,4 +319,15 @@ fn option_problem(option: &str) -> Option<(&'static str, String)> {
     }
     let is_allowed = !REFUSED_OPTIONS.contains(&word) && !word.starts_with("x-") && !word.starts_with("comment");
     (!is_allowed).then(|| ("is an option for fstab or mount(8), not for the filesystem", "remove it".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_values_of_unknown_mount_options_are_masked() {
+        let text = "name = 'p'\nnodes = ['n']\n[[resource]]\nkind = 'filesystem'\ndevice = '/dev/sdx'\nmount = '/srv/x'\n\
+                    type = 'xfs'\nunfenced = true\noptions = ['noatime', 'uid=7', 'ecryptfs_sig=HIDDEN']";
+        let shown = crate::package::to_toml(&crate::package::parse("p", text).unwrap().masked());
+        assert!(shown.contains("noatime") && shown.contains("uid=7") && !shown.contains("HIDDEN"), "{shown}");
+    }
 }

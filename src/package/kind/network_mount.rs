@@ -100,6 +100,10 @@ fn is_read_only(options: &[String]) -> bool {
 }
 
 impl Spec for NetworkMountResource {
+    fn mask(&mut self) {
+        self.0.mask();
+    }
+
     fn values(&self) -> Vec<(&'static str, Value)> {
         let own = self.0.values().into_iter().filter(|(key, _)| *key != "fsck");
         own.map(|(key, value)| (if key == "device" { "source" } else { key }, value)).collect()

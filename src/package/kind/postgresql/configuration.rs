@@ -9,7 +9,6 @@ use toml::de::{DeTable, DeValue};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::kind::spec::MASK;
 use crate::package::problem::quoted;
-use crate::package::secret::{is_secret_name, mask_line};
 
 const SETTINGS: &str = "settings = { work_mem = \"64MB\", max_connections = 200 }";
 const HBA: &str = "hba = [\"host all all 10.0.0.0/24 scram-sha-256\"]";
@@ -34,6 +33,39 @@ const MANAGED: [&str; 15] = [
 ];
 const LOCATIONS: [&str; 7] =
     ["config_file", "data_directory", "hba_file", "ident_file", "include", "include_dir", "include_if_exists"];
+
+/// Settings whose text is never secret.
+const HARMLESS: [&str; 16] = [
+    "archive_mode",
+    "datestyle",
+    "huge_pages",
+    "log_destination",
+    "log_line_prefix",
+    "log_min_error_statement",
+    "log_min_messages",
+    "log_statement",
+    "log_timezone",
+    "password_encryption",
+    "shared_preload_libraries",
+    "ssl_min_protocol_version",
+    "synchronous_commit",
+    "timezone",
+    "wal_compression",
+    "wal_level",
+];
+const UNITS: [&str; 12] = ["", "B", "kB", "MB", "GB", "TB", "us", "ms", "s", "min", "h", "d"];
+
+/// A number is harmless only in PostgreSQL's own settings: that of an application, whose name has a dot, may be a PIN.
+fn is_harmless(name: &str, value: &str) -> bool {
+    let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || ".- ".contains(c));
+    let is_quantity = !name.contains('.') && UNITS.contains(&unit);
+    is_quantity || matches!(value, "on" | "off" | "true" | "false") || HARMLESS.contains(&name)
+}
+
+/// A rule up to its authentication method. Options and comments follow it.
+fn without_options(rule: &str) -> String {
+    rule.find(['=', '#']).map_or_else(|| rule.to_owned(), |at| format!("{}{MASK}", &rule[..=at]))
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -65,12 +97,12 @@ impl Configuration {
 
     pub(super) fn mask(&mut self) {
         for (name, value) in &mut self.settings {
-            if is_secret_name(name) || name.ends_with("_command") {
+            if !is_harmless(name, value) {
                 MASK.clone_into(value);
             }
         }
         for rule in &mut self.hba {
-            *rule = mask_line(rule);
+            *rule = without_options(rule);
         }
     }
 
@@ -123,5 +155,34 @@ impl Configuration {
             };
             report.add(key.span(), format!("{} {problem}", quoted(&name)), remedy);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_values_that_are_known_to_be_harmless_are_shown() {
+        let settings = [
+            ("citus.node_conninfo", "sslmode=require sslpassword=HIDDEN"),
+            ("app.upstream", "postgres://app:HIDDEN@10.0.0.9/app"),
+            ("app.pin", "4711"),
+            ("archive_command", "HIDDEN"),
+            ("work_mem", "64MB"),
+            ("wal_level", "logical"),
+        ];
+        let hba = [
+            "host all all 10.0.0.0/24 radius radiussecrets=\"\"\"HIDDEN\"\",\"\"HIDDEN\"\"\"",
+            "local all all peer # HIDDEN",
+        ];
+        let mut configuration = Configuration {
+            settings: settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            hba: hba.map(str::to_owned).to_vec(),
+        };
+        configuration.mask();
+        let shown = format!("{configuration:?}");
+        assert!(!shown.contains("HIDDEN") && !shown.contains("4711"), "{shown}");
+        assert!(["64MB", "logical", "10.0.0.0/24 radius"].iter().all(|harmless| shown.contains(harmless)), "{shown}");
     }
 }
