@@ -48,7 +48,7 @@ pub(crate) struct Context<P: Platform> {
 
 impl<P: Platform> Context<P> {
     pub(super) fn new(fencer: Fencer<P>, keeper_host: KeeperHost<P>, events: async_channel::Sender<Event>) -> Self {
-        let Fencer { me, platform, peers, consensus } = fencer.clone();
+        let Fencer { me, platform, peers, consensus, .. } = fencer.clone();
         Self { me, platform, peers, consensus, keeper_host, fencer, events, schedule: Mutex::default() }
     }
 

@@ -123,7 +123,13 @@ impl<P: Platform> Agent<P> {
         let tasks = Tasks::default();
         let keeper_host =
             KeeperHost { platform: platform.clone(), ops: Ops::default(), keeper: keeper.to, tasks: tasks.clone() };
-        let fencer = Fencer { me, platform: platform.clone(), peers: peers.clone(), consensus: consensus.clone() };
+        let fencer = Fencer {
+            me,
+            platform: platform.clone(),
+            peers: peers.clone(),
+            consensus: consensus.clone(),
+            successes: Default::default(),
+        };
         let takeover = Takeover::new(fencer.clone(), view.clone(), tasks.clone());
         let (sender, events) = async_channel::unbounded();
         let cx = Arc::new(Context::new(fencer.clone(), keeper_host.clone(), sender));

@@ -195,6 +195,11 @@ fn an_inconclusive_probe_blocks_nothing_and_a_broken_fence_device_is_a_problem()
     expect(doctor(), 1, "login failed");
     bench.ctl("n3", &["fence", "set", "n2", "--agent", &device, "--unchecked", "--option", "port=2"]);
     bench.until("status warns", || bench.ctl("n3", &["status"]).contains("n1 cannot use the fence device of n2"));
+    // A successful test ends the warning, which the next probe would do only after ten minutes.
+    fs::remove_file(format!("{device}.expired")).unwrap();
+    bench.ctl("n3", &["fence", "test", "n2"]);
+    bench.until("the warning ends", || !bench.ctl("n3", &["status"]).contains("cannot use the fence device"));
+    fs::write(format!("{device}.expired"), "").unwrap();
     bench.ctl("n3", &["move", "testpkg1"]);
 }
 

@@ -14,7 +14,7 @@ use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
 use crate::engine::command::Entry;
-use crate::engine::fence::call::{CODE_OFF, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::fence::levels::{attempt_limit, by_level, combine, unusable};
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::{Command, LogIndex, NodeId, Reply, codec};
@@ -41,6 +41,7 @@ pub(crate) struct Fencer<P: Platform> {
     pub(crate) platform: P,
     pub(crate) peers: P::Peers,
     pub(crate) consensus: Consensus<P::Rt, P::Peers>,
+    pub(crate) successes: probes::Successes,
 }
 
 impl<P: Platform> Clone for Fencer<P> {
@@ -50,6 +51,7 @@ impl<P: Platform> Clone for Fencer<P> {
             platform: self.platform.clone(),
             peers: self.peers.clone(),
             consensus: self.consensus.clone(),
+            successes: self.successes.clone(),
         }
     }
 }
@@ -240,7 +242,11 @@ impl<P: Platform> Fencer<P> {
                     return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
                 };
                 if verb == FenceVerb::Status {
-                    return self.power_status(node, &name, &devices).await;
+                    let status = self.power_status(node, &name, &devices).await;
+                    if matches!(status, FenceSaid::Ran { code: CODE_ON, .. }) {
+                        self.successes.record(node, self.platform.now());
+                    }
+                    return status;
                 }
                 let result = combine(&devices, verb, self.query(&devices, &name, verb).await);
                 // An outlet that was off now gives the right answer.

@@ -1,7 +1,7 @@
 //! Tests in the background whether this standby could fence the owners of its packages. It only reads the power status.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::lock::Mutex;
@@ -23,6 +23,20 @@ const DISTRUSTED_REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// The latest result for each owner.
 #[derive(Clone, Default)]
 pub(crate) struct FenceProbes(Arc<Mutex<BTreeMap<NodeId, FenceProbe>>>);
+
+/// When each node's devices last reported it as on. A successful `fence test` thereby ends a probe's warning.
+#[derive(Clone, Default)]
+pub(crate) struct Successes(Arc<std::sync::Mutex<BTreeMap<NodeId, VoterTime>>>);
+
+impl Successes {
+    pub(super) fn record(&self, node: NodeId, at: VoterTime) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, at);
+    }
+
+    fn is_since(&self, node: NodeId, since: VoterTime) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).is_some_and(|at| *at > since)
+    }
+}
 
 struct FenceProbe {
     devices: Vec<LeveledDevice>,
@@ -47,12 +61,20 @@ impl FenceProbes {
         let is_current = |known: &FenceProbe| {
             let is_disputed = known.was_distrusted || matches!(known.result, FenceSaid::Ran { code: CODE_OFF, .. });
             let lifetime = if is_disputed { DISTRUSTED_REPEAT_AFTER } else { REPEAT_AFTER };
-            known.devices == devices && known.was_distrusted == distrust().is_some() && now < known.at + lifetime
+            let is_repaired =
+                known.result.expect("status", CODE_ON).is_err() && fencer.successes.is_since(node, known.at);
+            !is_repaired
+                && known.devices == devices
+                && known.was_distrusted == distrust().is_some()
+                && now < known.at + lifetime
         };
         if !probes.get(&node).is_some_and(is_current) {
             let result = fencer.answer(FenceAsk::Run { node, verb: FenceVerb::Status }).await;
             let was_distrusted = distrust().is_some();
-            probes.insert(node, FenceProbe { devices: devices.clone(), at: now, result, was_distrusted });
+            probes.insert(
+                node,
+                FenceProbe { devices: devices.clone(), at: fencer.platform.now(), result, was_distrusted },
+            );
         }
         let is_recorded = fencer.consensus.read(|state| state.level >= Level::FIFTH);
         let why = distrust().or(match &probes.get(&node)?.result {
@@ -64,6 +86,10 @@ impl FenceProbes {
             FenceSaid::Absent => Some("the fence agent is not installed".to_owned()),
             FenceSaid::Failed { why } => Some(why.clone()),
         });
-        why.map(|why| clip(&format!("cannot use the fence device of {name}: {why}")))
+        why.map(|why| {
+            clip(&format!(
+                "cannot use the fence device of {name}: {why}; after a repair, run `pkgctl fence test {name}`"
+            ))
+        })
     }
 }
