@@ -205,8 +205,12 @@ impl<P: Platform> Leader<P> {
         let (plan, applied) = self.cx.read(|state| (planner::plan(state, &seen), state.applied));
         term.last_plan = Some(LastPlan { at: pass.now, applied, seen, had_decisions: !plan.decisions.is_empty() });
         term.notes = plan.notes;
-        if let Some(why) = term.stalled_change.take(plan.waits, pass.now) {
-            tracing::warn!("a cluster change is pending: {why}");
+        match term.stalled_change.take(plan.waits, pass.now).map(str::to_owned) {
+            Some(why) if term.stalled_change.is_overdue(pass.now) => {
+                tracing::warn!("a cluster change is pending: {why}")
+            }
+            Some(why) => tracing::info!("a cluster change is pending: {why}"),
+            None => {}
         }
         // Reachability results are not valid for a later lease set, because nodes may fail in between.
         if !plan.decisions.iter().any(|decision| is_about_next_set(&decision.step)) {

@@ -42,6 +42,11 @@ impl StalledChange {
         })
     }
 
+    /// Whether the wait has lasted longer than any step takes in a healthy cluster.
+    pub(super) fn is_overdue(&self, now: VoterTime) -> bool {
+        self.wait.as_ref().is_some_and(|wait| now.since(wait.since) >= REPORT_INTERVAL)
+    }
+
     /// The reason to show in the status.
     pub(super) fn shown(&self) -> Option<String> {
         self.wait.as_ref().filter(|wait| wait.logged_at.is_some()).map(|wait| wait.why.clone())
