@@ -300,6 +300,11 @@ impl Places {
         self.root.join("run/pkgctl")
     }
 
+    /// A private copy of the last valid agent.toml. It is in the run directory, so that it ends with the boot, like the keeper.
+    pub(crate) fn last_valid_config(&self) -> PathBuf {
+        self.run_dir().join("last-valid.toml")
+    }
+
     /// The local API's socket.
     pub fn api_socket(&self) -> PathBuf {
         self.run_dir().join("api.sock")

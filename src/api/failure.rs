@@ -75,11 +75,13 @@ impl From<Rejected> for ApiError {
             Rejected::NoSuchPackage { .. } => Self::new(StatusCode::NOT_FOUND, "no_such_package", text),
             Rejected::NoSuchNode { .. } => Self::new(StatusCode::NOT_FOUND, "no_such_node", text),
             Rejected::NoSuchOperator { .. } => Self::new(StatusCode::NOT_FOUND, "no_such_operator", text),
+            Rejected::NoSuchToken { .. } => Self::new(StatusCode::NOT_FOUND, "no_such_token", text),
             Rejected::RequestNameTaken { .. } => Self::new(StatusCode::CONFLICT, "request_name_taken", text),
             Rejected::Invalid(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", text),
             Rejected::RevisionMoved { .. } => Self::new(StatusCode::CONFLICT, "revision_moved", text),
             Rejected::ClusterExists
             | Rejected::NoCluster
+            | Rejected::CaRotation { .. }
             | Rejected::OperatorRevoked { .. }
             | Rejected::AwaitsFormers { .. }
             | Rejected::NotAlone

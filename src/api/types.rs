@@ -1,12 +1,14 @@
 //! JSON request and response bodies. Names are stable, and fields are only ever added.
 
 pub(crate) mod backup;
+pub(crate) mod credentials;
 pub mod diagnostics;
 pub(crate) mod keep_running;
 pub mod kv;
 pub mod operations;
 pub mod overview;
 pub mod raft;
+pub(crate) mod revisions;
 pub(crate) mod two_node;
 pub(crate) mod warning;
 
@@ -505,6 +507,8 @@ pub struct Progress {
 pub const TOKEN_REFUSED: &str = "token_refused";
 /// Error code of a join whose token names an unreachable member.
 pub const MEMBER_UNREACHABLE: &str = "member_unreachable";
+/// The error code of a join that failed for another reason.
+pub(crate) const NOT_JOINED: &str = "not_joined";
 
 /// The body of every error response.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -109,7 +109,9 @@ Examples:
   pkgctl stop testpkg1 --everywhere
 
 Exit codes: 0 success, 1 failure, 2 invalid input, 3 unreachable, 4 refused,
-5 in progress or incomplete, 6 outcome unknown, 7 manual step required.";
+5 in progress or incomplete, 6 outcome unknown, 7 manual step required.
+
+Files that messages name as docs/… are in /usr/share/doc/pkgctl.";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]

@@ -91,7 +91,7 @@ async fn watch(
             on_event(event);
         }
         let line = progress_line(&detail.view);
-        if line != shown {
+        if line != shown && out.shows_steps() {
             out.progress(&line);
             shown = line;
         }

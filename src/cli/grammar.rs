@@ -1,12 +1,12 @@
 //! The grammar of the command line, and the private types that it parses to.
 //!
 //! A subcommand is declared in [`VerbArgs`] if that public type can represent it. `new`, `init`, `check` and `import`
-//! are declared or extended here. `compat` converts a [`CommandLine`] to the public [`Args`].
+//! are declared or extended here, and `extension` has the later additions. `compat` converts a [`CommandLine`] to the public [`Args`].
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, CommandFactory, FromArgMatches};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 
 use super::args::{Args, VerbArgs};
 use super::client::Client;
@@ -14,29 +14,29 @@ use super::definitions::import::ImportArgs;
 use super::definitions::init::package_in;
 use super::definitions::new::New;
 use super::exit::Failed;
+use super::extension::{self, Extension, flag};
 use super::help;
 use super::reach::Selection;
 use crate::package::{BadName, PackageName};
 
 /// The ID of the positional argument of `init` and `check`.
-const PACKAGE: &str = "package";
+pub(super) const PACKAGE: &str = "package";
+
+const VERBOSE: &str = "verbose";
 
 /// The grammar, for parsing, help, man pages and completions.
 pub(super) fn command() -> clap::Command {
     let target = |argument: Arg| {
         argument.value_name("PACKAGE|FILE").value_parser(name_or_path).required(false).required_unless_present("file")
     };
-    let offline = Arg::new("offline")
-        .long("offline")
-        .action(ArgAction::SetTrue)
-        .help("Only validate files, or directories of files; no cluster is needed");
-    let verbose = Arg::new("verbose")
-        .short('v')
-        .long("verbose")
-        .action(ArgAction::SetTrue)
-        .help("Also list the settings without effect");
-    Args::command()
-        .mut_subcommand("import", |import| import.arg(verbose))
+    let offline = flag("offline", "Only validate files, or directories of files; no cluster is needed");
+    let verbose = |help| flag(VERBOSE, help).short('v');
+    let with_steps = |command: clap::Command| command.arg(verbose("Also print each step"));
+    let command = Args::command()
+        .mut_subcommand("import", |import| import.arg(verbose("Also list the settings without effect")))
+        .mut_subcommand("setup", with_steps)
+        .mut_subcommand("run", with_steps)
+        .mut_subcommand("cluster", |cluster| cluster.mut_subcommand("join", with_steps))
         .mut_subcommand("init", |init| {
             init.mut_arg(PACKAGE, |argument| target(argument).help("The package, or the path of its file"))
         })
@@ -44,7 +44,8 @@ pub(super) fn command() -> clap::Command {
             let help = "The package, or the path of its file; --offline accepts several";
             check.mut_arg(PACKAGE, |argument| target(argument).num_args(1..).help(help)).arg(offline)
         })
-        .subcommand(New::command())
+        .subcommand(New::command());
+    extension::add_to(command)
 }
 
 /// Text that looks like neither a path nor a name is reported as an invalid name.
@@ -59,6 +60,7 @@ fn name_or_path(given: &str) -> Result<PathBuf, BadName> {
 #[derive(Debug)]
 pub(super) struct CommandLine {
     pub options: GlobalOptions,
+    pub verbose: bool,
     pub command: Command,
 }
 
@@ -66,7 +68,9 @@ impl CommandLine {
     /// Parses `words`, which start with the program's name. clap also returns help and the version as errors.
     pub(super) fn parse(words: &[OsString]) -> Result<Self, clap::Error> {
         let matches = help::command().try_get_matches_from(words)?;
-        Ok(Self { options: GlobalOptions::new(&matches), command: Command::new(&matches)? })
+        let innermost = std::iter::successors(Some(&matches), |outer| Some(outer.subcommand()?.1)).last();
+        let verbose = innermost.is_some_and(|own| matches!(own.try_get_one(VERBOSE), Ok(Some(&true))));
+        Ok(Self { options: GlobalOptions::new(&matches), verbose, command: Command::new(&matches)? })
     }
 }
 
@@ -110,11 +114,15 @@ pub(super) enum Command {
     Init { target: Target, update: bool, restart: bool, no_wait: bool, force: bool },
     Check { target: Target, offline: bool },
     Import { args: ImportArgs, verbose: bool },
+    Extension(Extension),
     Other(VerbArgs),
 }
 
 impl Command {
     fn new(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        if let Some(extension) = Extension::parse(matches)? {
+            return Ok(Self::Extension(extension));
+        }
         Ok(match matches.subcommand() {
             Some(("new", new)) => Self::New(New::from_arg_matches(new)?),
             Some(("init", init)) => Self::Init {
@@ -126,7 +134,7 @@ impl Command {
             },
             Some(("check", check)) => Self::Check { target: Target::new(check), offline: check.get_flag("offline") },
             Some(("import", import)) => {
-                Self::Import { args: ImportArgs::from_arg_matches(import)?, verbose: import.get_flag("verbose") }
+                Self::Import { args: ImportArgs::from_arg_matches(import)?, verbose: import.get_flag(VERBOSE) }
             }
             _ => Self::Other(VerbArgs::from_arg_matches(matches)?),
         })
@@ -141,7 +149,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    fn new(matches: &ArgMatches) -> Self {
+    pub(super) fn new(matches: &ArgMatches) -> Self {
         Self {
             arguments: matches.get_many(PACKAGE).into_iter().flatten().cloned().collect(),
             file: matches.get_one("file").cloned(),

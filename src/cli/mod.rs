@@ -22,6 +22,7 @@ mod client;
 mod compat;
 mod confirm;
 mod effects;
+mod extension;
 mod follow;
 mod forced;
 mod grammar;
@@ -52,7 +53,7 @@ pub use crate::table::print_table;
 /// Parses and runs a command line, prints any failure, and returns the exit code. For help and for syntax errors
 /// without `--json`, clap exits the process.
 ///
-/// `run` receives every subcommand except `new`, `import` and `check --offline`. It can pass those that call an agent
+/// `run` receives every command line that [`Args`] can represent, except `import`. It can pass those that call an agent
 /// to [`run_verb`].
 pub fn run_command_line(words: impl IntoIterator<Item = OsString>, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
     match parse_or_report(words) {
@@ -64,7 +65,10 @@ pub fn run_command_line(words: impl IntoIterator<Item = OsString>, run: impl FnO
 fn parse_or_report(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, ExitCode> {
     let words: Vec<OsString> = words.into_iter().collect();
     match CommandLine::parse(&words) {
-        Ok(line) => Ok(line),
+        Ok(line) => {
+            print::set_verbose(line.verbose);
+            Ok(line)
+        }
         Err(error) if wants_json(&words) && error.use_stderr() => Err(fail(true, &usage_error(&error))),
         Err(error) => error.exit(),
     }
@@ -75,6 +79,7 @@ fn execute(line: CommandLine, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
     let out = Out::new(json);
     let result = match &line.command {
         Command::New(verb) => return block_on(Out::new(json), changed::track(new::new(&line.options, &out, verb))),
+        Command::Extension(extension) => return extension.run(&line.options),
         Command::Check { target, offline: true } => target.paths().and_then(|paths| offline::check(&out, paths)),
         Command::Import { args, verbose } => definitions::import::import_with(&out, args, *verbose),
         Command::Init { .. } | Command::Check { offline: false, .. } | Command::Other(_) => {
@@ -163,20 +168,19 @@ pub fn run_verb(args: &Args) -> ExitCode {
 }
 
 fn block_on(out: Out, command: impl Future<Output = Result<(), Failed>>) -> ExitCode {
-    // One thread is enough.
-    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => match runtime.block_on(command) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(failed) => {
-                out.failed(&failed);
-                failed.code()
-            }
-        },
-        Err(error) => {
-            eprintln!("pkgctl: cannot start: {error}");
-            ExitCode::FAILURE
+    match runtime().and_then(|runtime| runtime.block_on(command)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failed) => {
+            out.failed(&failed);
+            failed.code()
         }
     }
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, Failed> {
+    // One thread is enough.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Failed::outcome(format!("cannot start: {error}")))
 }
 
 /// Runs `import` or `completions`, which need no agent and no runtime.

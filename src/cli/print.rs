@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
@@ -15,6 +17,19 @@ pub use crate::table::readable;
 /// The maximum width of a table cell with free text. Longer text is truncated, and shown in full elsewhere.
 const CELL_MAX_CHARS: usize = 48;
 
+const BRIEF_FOR: Duration = Duration::from_secs(10);
+
+/// Set by `--verbose`, which the released `Args` cannot carry.
+static VERBOSE: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn set_verbose(is_verbose: bool) {
+    VERBOSE.store(is_verbose, Ordering::Relaxed);
+}
+
+pub(crate) fn is_verbose() -> bool {
+    VERBOSE.load(Ordering::Relaxed)
+}
+
 /// A command's output, as text or JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Out {
@@ -22,16 +37,30 @@ pub struct Out {
     colour: bool,
     /// Whether this is a step of another command, which prints the only JSON document.
     nested: bool,
+    /// Until then, the steps of a wait are details.
+    brief_until: Option<Instant>,
 }
 
 impl Out {
     pub fn new(json: bool) -> Self {
-        Self { json, colour: !json && std::io::stdout().is_terminal(), nested: false }
+        Self { json, colour: !json && std::io::stdout().is_terminal(), nested: false, brief_until: None }
     }
 
     /// The output for a command that runs as a step of another one.
     pub(crate) fn nested(self) -> Self {
         Self { nested: true, ..self }
+    }
+
+    /// The output of a command that prints its steps only with `--verbose`, or once it has taken unusually long.
+    #[expect(clippy::disallowed_methods, reason = "only the output depends on this clock")]
+    pub(crate) fn brief(self) -> Self {
+        Self { brief_until: (!is_verbose()).then(|| Instant::now() + BRIEF_FOR), ..self }
+    }
+
+    /// Whether the steps of a wait are printed.
+    #[expect(clippy::disallowed_methods, reason = "only the output depends on this clock")]
+    pub(crate) fn shows_steps(self) -> bool {
+        self.brief_until.is_none_or(|until| Instant::now() >= until)
     }
 
     pub fn is_json(self) -> bool {

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::{Backend, BackendError};
+use crate::api::routes::token_command;
 use crate::engine::command::{INTRODUCED_TOKENS_MAX, NewNode};
 use crate::engine::state::Cluster;
 use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
@@ -70,17 +71,20 @@ impl<P: Platform> Admission<P> {
         self.agent.read(|state| state.level)
     }
 
+    /// Repeats an idempotent command if the leader changes meanwhile, as it does after a witness has joined.
+    async fn submit(&self, command: Command, by: String) -> Result<Reply, String> {
+        let mut result = self.agent.submit(command.clone(), by.clone()).await;
+        if matches!(result, Err(BackendError::Unknown(_))) {
+            result = self.agent.submit(command, by).await;
+        }
+        result.map(|(_, reply)| reply).map_err(|e| e.to_string())
+    }
+
     async fn add(&self, digest: String, ask: &JoinRequest) -> Result<NodeId, String> {
         let node =
             NewNode { name: ask.name.clone(), address: ask.address, links: ask.links.clone(), witness: ask.witness };
         let command = Command::AddNode { node, token: digest, request: ask.request };
-        let by = format!("join of {}", ask.name);
-        let mut result = self.agent.submit(command.clone(), by.clone()).await;
-        // The leader may restart meanwhile, as it does after a witness has joined. The request ID makes a repetition safe.
-        if matches!(result, Err(BackendError::Unknown(_))) {
-            result = self.agent.submit(command, by).await;
-        }
-        match result.map_err(|e| e.to_string())?.1 {
+        match self.submit(command, format!("join of {}", ask.name)).await? {
             Reply::Node(id) => Ok(id),
             Reply::Rejected(rejected) => Err(rejected.to_string()),
             other @ (Reply::Done
@@ -97,16 +101,21 @@ impl<P: Platform> Admission<P> {
 
 impl<P: Platform> Tokens for Admission<P> {
     fn secret(&self) -> Result<Option<SharedSecret>, String> {
-        tokio::task::block_in_place(|| SharedSecret::read(&self.secret)).map_err(|e| e.to_string())
+        let secret = tokio::task::block_in_place(|| SharedSecret::read(&self.secret)).map_err(|e| e.to_string())?;
+        let is_retired =
+            |it: &SharedSecret| self.agent.read(|state| state.credentials.retired_secrets.contains(&it.mark()));
+        if secret.as_ref().is_some_and(is_retired) {
+            return Err(SharedSecret::RETIRED.to_owned());
+        }
+        Ok(secret)
     }
 
     async fn token(&self, there: SocketAddr) -> Result<String, String> {
         self.agent.read(|state| check_token_capacity(state, wall_now()))?;
         let offer = self.agent.new_token(INTRODUCED_VALID_S).map_err(|e| e.to_string())?;
-        let command = Command::IssueToken { digest: offer.digest, expires: offer.expires };
         let by = format!("shared-secret join from {}", there.ip());
-        let (_, reply) = self.agent.submit(command, by).await.map_err(|e| e.to_string())?;
-        reply.accepted().map(|_| offer.token).map_err(|rejected| rejected.to_string())
+        let command = token_command(&self.agent, &offer, None, &by);
+        self.submit(command, by).await?.accepted().map(|_| offer.token).map_err(|rejected| rejected.to_string())
     }
 }
 
@@ -129,7 +138,8 @@ impl<P: Platform> JoinService for Admission<P> {
             ));
         }
         let (usable, repeated) = self.agent.read(|state| {
-            let repeated = state.nodes.values().any(|n| n.request == ask.request);
+            let repeated =
+                state.nodes.iter().any(|(id, node)| node.request == ask.request && state.may_repeat_join(*id));
             (state.join_tokens.contains_key(token_digest), repeated)
         });
         let unknown = || crate::engine::Rejected::TokenUnknown.to_string();
@@ -146,9 +156,9 @@ impl<P: Platform> JoinService for Admission<P> {
     }
 
     async fn admit(&self, token_digest: String, ask: JoinRequest) -> Result<Welcome, String> {
-        let cluster = self.cluster()?;
         let node = self.add(token_digest, &ask).await?;
-        let authority = Authority::load(cluster.id, &cluster.ca_certificate, &cluster.ca_key);
+        let cluster = self.cluster()?;
+        let authority = Authority::of(&cluster);
         let certificate = authority.and_then(|authority| authority.sign(&ask.csr, node, &ask.name));
         let members = self.agent.read(|state| {
             let member = |(id, n): (&NodeId, &crate::engine::state::Node)| Member {

@@ -92,7 +92,7 @@ fn settings(path: &Path) -> io::Result<BTreeMap<String, String>> {
     let config = Config::parse("agent.toml", &read_config(path)?).map_err(|problems| {
         // The problems quote the file, which can contain secrets.
         let line = problems.problems.first().map_or(1, |problem| problem.line);
-        io::Error::other(format!("line {line} is invalid, so the agent cannot restart"))
+        io::Error::other(format!("line {line} is invalid, so the node cannot start after a reboot"))
     })?;
     let targets: BTreeSet<&str> = config.notify.iter().map(|target| target.name.as_str()).collect();
     let settings = [

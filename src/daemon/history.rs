@@ -9,6 +9,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use super::event_log::{self, severity};
 use crate::api::figures::Figures;
 use crate::blocking;
 use crate::engine::event::Event;
@@ -35,18 +36,25 @@ pub(super) struct Retention {
     pub(super) bytes: u64,
 }
 
-/// Appends new ledger events to the history until Raft shuts down.
+/// Logs new ledger events and appends them to the history until Raft shuts down.
 pub(super) async fn follow<Rt, P>(consensus: Consensus<Rt, P>, directory: PathBuf, keep: Retention, figures: Figures)
 where
     Rt: openraft::AsyncRuntime,
     P: Peers,
 {
     let mut changes: Changes = consensus.changes();
+    let mut is_recorded = true;
     let mut last = match run_blocking(directory.clone(), newest).await {
         Ok(last) => last,
-        Err(error) => return warn_not_recorded(&directory, &error),
+        Err(error) => {
+            warn_not_recorded(&directory, &error);
+            is_recorded = false;
+            consensus.read(|state| state.applied)
+        }
     };
     let mut has_warned = false;
+    // A node's ID is the index at which it joined. Earlier events are in the logs of the other members.
+    let joined = LogIndex(consensus.identity().node.0);
     let mut incidents = Incidents::default();
     // Replay archived events to learn the previous owners, but discard their incidents, which an earlier agent counted.
     consensus
@@ -61,7 +69,15 @@ where
         if counted < newest {
             events.iter().filter(|event| event.index > counted).for_each(|event| incidents.read(event));
             incidents.take_over().iter().for_each(|incident| figures.count(incident));
+            let unlogged = events.iter().filter(|event| event.index > counted && event.index >= joined);
+            let unlogged: Vec<_> =
+                consensus.read(|state| unlogged.map(|event| (event, severity(state, event))).collect());
+            event_log::log(&unlogged).await;
             counted = newest;
+        }
+        if !is_recorded {
+            last = newest;
+            continue;
         }
         match run_blocking(directory.clone(), move |directory| write(directory, &events, keep)).await {
             Ok(()) => (last, has_warned) = (newest, false),

@@ -22,7 +22,8 @@ use super::shared_port;
 use super::standalone::{self, Local, RestartReason};
 use super::tasks::Tasks;
 use super::timing::Timing;
-use super::{DiskFailed, Ended, Start, logs, notify, plain, removal, timing, witness};
+use super::warnings::Topic;
+use super::{DiskFailed, Ended, Start, ca_rotation, erase, logs, notify, plain, removal, timing, witness};
 use crate::agent::{Agent, Parts};
 use crate::api::figures::Figures;
 use crate::api::routes::{local_routes, routes};
@@ -31,10 +32,11 @@ use crate::config::notify::Target;
 use crate::engine::connections::List;
 use crate::engine::lease::Rules;
 use crate::engine::state::Node;
+use crate::host::clock::wall_now;
 use crate::host::keeper_link::{self, KeeperStart};
 use crate::net::identity::credentials::fingerprint;
 use crate::net::identity::{Credentials, Subject};
-use crate::net::listener::{Listener, PortServices, Standing};
+use crate::net::listener::{Listener, PortServices, Standing, UserCheck};
 use crate::net::peers::TlsPeers;
 use crate::net::removed::Removed;
 use crate::net::tls::{self, ServerTls};
@@ -55,7 +57,7 @@ const WATCHES_END_WITHIN: Duration = Duration::from_millis(500);
 pub(super) const KEEPER_ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs as a member until SIGTERM, SIGINT, a change of membership or timing, or a fatal error.
-pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_api: LocalApi) -> Result<Ended> {
+pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut local_api: LocalApi) -> Result<Ended> {
     let Subject::Node(me) = credentials.bearer().subject.clone() else {
         bail!(
             "the certificate in {} is a client certificate, not a node certificate",
@@ -88,9 +90,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
     let consensus = Consensus::start(options, peers.clone()).await?;
     let member = consensus.read(|state| state.nodes.get(&me).cloned());
     let links = member.as_ref().map(|member| member.links.clone()).unwrap_or_else(|| start.config.links.clone());
-    if let Some(text) = member.and_then(|member| ignored_settings_warning(&member, &start.config, start.listen)) {
-        tracing::warn!("{text}");
-    }
+    let ignored_settings = member.and_then(|member| keep_registered_address(&mut start, &member));
     let link = keeper_link::open(KeeperStart {
         places: start.places.clone(),
         scheduling: start.config.scheduling,
@@ -101,6 +101,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
     let grace = start.config.agent_grace.duration();
     let platform =
         HostPlatform::new(start.places.clone(), start.systemd.clone(), figures.clone(), targets.clone(), grace);
+    platform.warnings.set(Topic::Configuration, start.config_problem.clone().or(ignored_settings));
     let (name, address, rules) = (start.name.clone(), start.listen, Rules::ALL);
     let (peers_too, link_too) = (peers.clone(), link.clone());
     let http = start.config.http_listen.map(|http| http_address(http, address));
@@ -117,11 +118,11 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
         restart_requests,
         given: Arc::default(),
     };
-    local_api.set_router(router.clone().merge(local_routes(local)));
+    local_api.set_router(router.clone().merge(local_routes(local)).merge(erase::member_route(start.places.clone())));
     let listener = match shared_port::holder(&start.places) {
         Some(holder) => {
-            let name = tls::cluster_name(&fingerprint(credentials.authority()));
-            Listener::shared(shared_port::connections(holder, name))
+            let names = credentials.authorities().map(|authority| tls::cluster_name(&fingerprint(authority)));
+            Listener::shared(shared_port::connections(&holder, names))
         }
         None => Listener::bind(start.listen)?,
     };
@@ -133,10 +134,12 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
         router,
     };
     let mut tasks = Tasks::new(agent.platform.warnings.clone());
-    tasks.essential("cluster listener", listener.serve(ServerTls::new(&credentials)?, services.clone()));
+    let tls = ServerTls::new(&credentials)?;
+    let serve = |listener: Listener| listener.serve_checking_users(tls.clone(), services.clone(), user_check(&agent));
+    tasks.essential("cluster listener", serve(listener));
     for address in links {
         match Listener::bind(address) {
-            Ok(link) => tasks.essential("link listener", link.serve(ServerTls::new(&credentials)?, services.clone())),
+            Ok(link) => tasks.essential("link listener", serve(link)),
             Err(error) => tracing::warn!("{error}; until the agent restarts, only leases use this address in `links`"),
         }
     }
@@ -149,6 +152,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
         result = wait_for_shutdown(&agent) => result.map(|()| None),
         record = removal::wait_until_removed(&agent, &peers_too, &state_dir) => Ok(Some(RestartReason::Leave(record))),
         other = timing::changed(&agent, timing) => Ok(Some(RestartReason::Timing(other))),
+        () = ca_rotation::identity_replaced(&agent, &credentials, &start.places) => Ok(Some(RestartReason::Identity)),
         // The agent has taken over, or the disk of a pair's node has room again.
         () = agent.restart_required() => Ok(Some(RestartReason::Takeover)),
         (task, ..) = select_all([tasks.failed().boxed(), agent.task_failed().boxed(), local_api.failed().boxed()]) => {
@@ -169,6 +173,10 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
             tracing::info!("the cluster timing changed to {timing}: restarting the agent to apply it");
             hand_over(&agent).await;
         }
+        Ok(Some(RestartReason::Identity)) => {
+            tracing::info!("restarting the agent for the next step of the CA rotation");
+            hand_over(&agent).await;
+        }
         Ok(None) | Err(_) => {
             start.systemd.stopping();
             hand_over(&agent).await;
@@ -183,7 +191,7 @@ pub(super) async fn run(start: Start, credentials: Arc<Credentials>, mut local_a
     };
     match outcome? {
         None => return Ok(Ended::Stopped),
-        Some(RestartReason::Timing(_) | RestartReason::Takeover) => {}
+        Some(RestartReason::Timing(_) | RestartReason::Takeover | RestartReason::Identity) => {}
         Some(RestartReason::Leave(record)) => end_keeper(record.sentence()).await,
         Some(RestartReason::Alone(staged)) if agent.consensus.log_end()?.is_where(&staged.end) => {
             end_keeper("this node is becoming a standalone cluster".to_owned()).await;
@@ -232,6 +240,16 @@ fn start_reporting(
     tasks.optional("notifier", move || notify::follow(notifying.clone(), targets.clone(), state_dir.clone()));
     let watching = agent.clone();
     tasks.optional("service monitor", move || super::service::watch(watching.clone()));
+}
+
+/// Listens where the other members expect this node, unless the machine no longer has that address. Returns a warning if
+/// agent.toml differs.
+fn keep_registered_address(start: &mut Start, member: &Node) -> Option<String> {
+    let warning = ignored_settings_warning(member, &start.config, start.listen);
+    if std::net::UdpSocket::bind((member.address.ip(), 0)).is_ok() {
+        start.listen = member.address;
+    }
+    warning
 }
 
 /// A warning if settings that apply only at join time differ from the member's registered values.
@@ -283,6 +301,14 @@ fn admits(agent: &Agent<HostPlatform>) -> crate::net::listener::Admits {
         },
         Subject::Client(name) if consensus.read(|state| state.admits_operator(name)) => Standing::Known,
         Subject::Client(_) => Standing::Unknown,
+    })
+}
+
+/// Refuses a remote user's certificate once it has expired or was replaced, even on an open connection.
+fn user_check(agent: &Agent<HostPlatform>) -> UserCheck {
+    let consensus = agent.consensus.clone();
+    Arc::new(move |name, certificate| {
+        wall_now() <= certificate.expires && consensus.read(|state| state.accepts_user_key(name, &certificate.key))
     })
 }
 

@@ -2,15 +2,21 @@
 //!
 //! - `passive`: waits for `cluster init` or `cluster join`. `member`: runs Raft, the agent and the listeners in a cluster.
 //! - `admission`, `removal`, `standalone`, `witness`: membership changes. `timing`: changes of the lease profile.
+//! - `ca_rotation`: replaces this node's identity. `erase`: deletes a former member's secrets. `configuration`: loads agent.toml.
 //! - `platform`, `users`, `pair_node`: the agent's access to the host. `calls`: requests from other members.
 //! - `local_api`: the local API socket. `plain`: the plain HTTP listeners. `shared_port`: a port that several witnesses share.
 //! - `logs`, `history`, `metrics`, `notify`: log rotation, stored events, metrics and notifications.
+//! - `event_log`: the cluster's events in the agent's log.
 //! - `tasks`: watches the background tasks. `warnings`: their problems.
 
 mod admission;
+mod ca_rotation;
 mod calls;
+mod configuration;
 mod connections;
 mod diagnostics;
+mod erase;
+mod event_log;
 mod history;
 mod local_api;
 mod logs;
@@ -39,15 +45,15 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use tracing_subscriber::EnvFilter;
 
 use self::local_api::LocalApi;
-use crate::bounded;
 use crate::config::http::HttpOptions;
-use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
+use crate::config::{Config, PORT_DEFAULT, Places};
 use crate::host::own_files;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
-use crate::keeper::daemon::log::Lines;
+use crate::keeper::daemon::log::{self, Lines};
 use crate::net::identity::{Credentials, IdentityDir};
 use crate::package::NodeName;
 
@@ -77,6 +83,8 @@ pub(crate) struct Start {
     places: Places,
     config: Config,
     http: HttpOptions,
+    /// Set if agent.toml is invalid, and the last valid one is in use.
+    config_problem: Option<String>,
     name: NodeName,
     listen: std::net::SocketAddr,
     /// Start the keeper if it is not running. Used without systemd.
@@ -158,7 +166,8 @@ fn prepare(options: &Options) -> Result<Start> {
     options.with_parent.map_or(Ok(()), exit_with_parent)?;
     let places = Places::under(options.root.as_deref());
     let config_file = options.config.clone().unwrap_or_else(|| places.config_file());
-    let (config, http) = configuration(config_file.clone(), options.config.is_some())?;
+    let mut loaded = configuration::load(&places, &config_file, options.config.is_some())?;
+    let config = std::mem::take(&mut loaded.config);
     log_to_stderr(&config.log);
     let name = match options.name.clone().or_else(|| config.name.clone()) {
         Some(name) => name,
@@ -172,10 +181,12 @@ fn prepare(options: &Options) -> Result<Start> {
         );
     };
     own_directories(&places)?;
+    loaded.remember(&places);
     Ok(Start {
         places,
         config,
-        http,
+        http: loaded.http,
+        config_problem: loaded.problem,
         name,
         listen,
         start_keeper: !options.no_keeper,
@@ -211,15 +222,6 @@ fn own_directories(places: &Places) -> Result<()> {
     Ok(())
 }
 
-fn configuration(path: PathBuf, named: bool) -> Result<(Config, HttpOptions)> {
-    let shown = path.display().to_string();
-    match bounded::read_text(&path, FILE_LIMIT) {
-        Ok(text) => Config::parse_with_http(&shown, &text).map_err(|problems| anyhow::anyhow!("{problems}")),
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound && !named => Ok((Config::default(), HttpOptions::default())),
-        Err(e) => Err(e).with_context(|| format!("cannot read {shown}")),
-    }
-}
-
 pub(crate) fn host_name() -> Result<NodeName> {
     let name = nix::unistd::gethostname().context("cannot read the host name")?;
     let name = name.to_string_lossy().into_owned();
@@ -237,11 +239,9 @@ fn filter(level: &str) -> String {
 pub(crate) fn log_to_stderr(level: &str) {
     let filter = std::env::var("PKGCTL_LOG").unwrap_or_else(|_| filter(level));
     // A second call in one process (tests) keeps the first logger.
-    let logger = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
-    let _ = match Lines::start(std::io::stderr()) {
-        Ok(lines) => logger.with_writer(LOG.get_or_init(|| lines).clone()).try_init(),
-        Err(_no_thread) => logger.with_writer(std::io::stderr).try_init(),
-    };
+    if let Some(lines) = log::install(EnvFilter::new(filter), true) {
+        LOG.get_or_init(|| lines);
+    }
 }
 
 pub(crate) fn drain_log() {
@@ -262,6 +262,10 @@ async fn run_node(start: Start) -> Result<()> {
     }
     let files = IdentityDir::open(state_dir.join(removal::IDENTITY_DIR))?;
     let local_api = LocalApi::open(start.places.api_socket())?;
+    // The pending identity is complete, so the agent also works on a full disk.
+    if let Err(error) = files.finish_replacement() {
+        tracing::warn!("{error}");
+    }
     let removed = removal::Record::read(&state_dir)?;
     let known = if removed.is_some() { None } else { files.load()? };
     let credentials: Arc<Credentials> = match known {
@@ -302,8 +306,6 @@ fn reexec() -> anyhow::Error {
 mod tests {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
-
-    use tracing_subscriber::EnvFilter;
 
     use super::*;
 

@@ -15,18 +15,19 @@ use openraft::impls::TokioRuntime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::Start;
 use super::local_api::LocalApi;
 use super::member::http_address;
 use super::removal::{IDENTITY_DIR, Record};
 use super::shared_port;
 use super::timing::Timing;
 use super::witness;
+use super::{Start, erase};
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
-use crate::api::routes::{Body, describe, no_such_method};
+use crate::api::routes::{Body, describe, erase_route, no_such_method};
+use crate::api::types::credentials::Erased;
 use crate::api::types::{
-    InitRequest, JoinRequest, Joined, MEMBER_UNREACHABLE, Progress, RemovedNode, Status, TOKEN_REFUSED,
+    InitRequest, JoinRequest, Joined, MEMBER_UNREACHABLE, NOT_JOINED, Progress, RemovedNode, Status, TOKEN_REFUSED,
 };
 use crate::engine::command::{Entry, NewNode};
 use crate::engine::state::Cluster;
@@ -80,7 +81,7 @@ pub(super) async fn wait(
     removed: Option<Record>,
 ) -> Result<Arc<Credentials>> {
     let was_never_a_member = removed.is_none();
-    let said = removed.as_ref().map_or_else(|| WAITING.to_owned(), Record::sentence);
+    let said = removed.as_ref().map_or_else(|| WAITING.to_owned(), |record| record.current_sentence(&start.places));
     let (done, mut ready) = mpsc::channel(1);
     let passive = PassiveNode {
         start: start.clone(),
@@ -100,7 +101,8 @@ pub(super) async fn wait(
         .route("/v1/cluster/join", post(join))
         .fallback(outside_any_cluster)
         .method_not_allowed_fallback(no_such_method)
-        .with_state(passive);
+        .with_state(passive.clone())
+        .merge(erase_route(move |by| erase_secrets(passive.clone(), by)));
     local_api.set_router(router);
     tracing::info!("{said}");
     if let Err(refusal) = start.is_reachable() {
@@ -137,7 +139,7 @@ async fn status(State(passive): State<PassiveNode>) -> Json<Status> {
         node: record.node,
         index: record.index,
         since: record.since,
-        sentence: record.sentence(),
+        sentence: record.current_sentence(&passive.start.places),
     });
     Json(Status { cluster: None, removed, local, node, applied: LogIndex(0), stale: false, packages: Vec::new() })
 }
@@ -148,9 +150,17 @@ async fn changes() -> Json<Progress> {
     Json(Progress { applied: LogIndex(0) })
 }
 
+async fn erase_secrets(passive: PassiveNode, by: String) -> Result<Json<Erased>, ApiError> {
+    let _one = passive.busy.lock().await;
+    let places = passive.start.places.clone();
+    // Read again, because a join may just have created a new store.
+    let removed = Record::read(&places.state_dir()).map_err(|e| internal(&e))?;
+    erase::erase(places, removed, by).await
+}
+
 async fn outside_any_cluster(State(passive): State<PassiveNode>) -> impl IntoResponse {
     if let Some(record) = &passive.removed {
-        let text = format!("nothing was changed: {}", record.sentence());
+        let text = format!("nothing was changed: {}", record.current_sentence(&passive.start.places));
         return ApiError::new(StatusCode::CONFLICT, "removed", text);
     }
     let text = "this node is not in a cluster yet; nothing was changed: create one with `pkgctl cluster init`, or join one \
@@ -221,7 +231,7 @@ fn code_of(error: &JoinError) -> &'static str {
         | JoinError::Busy { .. }
         | JoinError::Port { .. }
         | JoinError::BrokeOff { .. }
-        | JoinError::Answer(_) => "not_joined",
+        | JoinError::Answer(_) => NOT_JOINED,
     }
 }
 

@@ -3,7 +3,7 @@
 //! then re-executes to discard its in-memory state.
 //!
 //! `removed.json`, next to the store, names the removed identity, and is ignored if `node.json` has another one. The
-//! old store is moved to `removed/CLUSTER-nID/`, never deleted.
+//! old store is moved to `removed/CLUSTER-nID/`, and deleted only on request (`erase`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use super::timing;
 use crate::agent::Agent;
 use crate::agent::ask::AgentRequest;
 use crate::agent::platform::Platform;
-use crate::config::REMOVAL_FILE;
+use crate::api::types::credentials::KEPT_SECRETS;
+use crate::config::{Places, REMOVAL_FILE};
 use crate::engine::{ClusterId, LogIndex, NodeId, WallMillis, codec};
 use crate::host::own_files;
 use crate::net::peers::TlsPeers;
@@ -28,7 +29,7 @@ use crate::raft::store::identity::{IDENTITY_FILE, STORE_DIR, write_file};
 use crate::raft::{PeerCall, Peers};
 
 /// The archive of former stores and identities, in the state directory.
-const ARCHIVE_DIR: &str = "removed";
+pub(super) const ARCHIVE_DIR: &str = "removed";
 /// The identity's directory in the state directory.
 pub(super) const IDENTITY_DIR: &str = "identity";
 /// Interval for asking a member whether this node was removed. A voter finds out when it campaigns, but a non-voter
@@ -71,22 +72,35 @@ pub(crate) struct Record {
 impl Record {
     /// A message that explains the removal and how to rejoin.
     pub(super) fn sentence(&self) -> String {
+        self.describe(&format!(
+            "Its old store is kept, and with it {KEPT_SECRETS}; `pkgctl cluster erase` deletes them"
+        ))
+    }
+
+    fn describe(&self, store: &str) -> String {
         let Self { cluster, name, node, index, how, by, since: _, turn: _ } = self;
         let (what, advice) = match how {
             How::Removed => (
                 format!("was removed from cluster {name} ({cluster}) at log entry {index}, according to {by}"),
-                "the cluster continues without it. Its old store is kept. To rejoin as a new node, run ",
+                format!("the cluster continues without it. {store}. To rejoin as a new node, run "),
             ),
             How::Left => (
                 format!("has left cluster {name} ({cluster}) at the request of {by}; its last log entry was {index}"),
-                "if that cluster has other members, remove this node there with `pkgctl cluster remove`. Its old \
-                 store is kept. To join a cluster as a new node, run ",
+                format!(
+                    "if that cluster has other members, remove this node there with `pkgctl cluster remove`. {store}. To \
+                     join a cluster as a new node, run "
+                ),
             ),
         };
         format!(
             "this node (id {node}) {what}. It runs nothing, holds no lease and no longer votes; {advice}`pkgctl cluster token` \
              on a member, then `pkgctl cluster join TOKEN` here"
         )
+    }
+
+    /// Like [`Self::sentence`], but the store may have been erased since.
+    pub(super) fn current_sentence(&self, places: &Places) -> String {
+        if super::erase::has_store(places) { self.sentence() } else { self.describe("Its old store is erased") }
     }
 
     /// Reads the record. It is ignored if the state directory now holds a different identity.

@@ -27,25 +27,29 @@ pub(super) fn holder(places: &Places) -> Option<PathBuf> {
     Some(places.shared_port()).filter(|path| is_held(path))
 }
 
-/// Receives the connections for the named cluster, and reconnects whenever the holder restarts.
-pub(super) fn connections(holder: PathBuf, name: String) -> Shared {
+/// Receives the connections for a cluster, which has two names during a CA rotation.
+pub(super) fn connections(holder: &Path, names: impl Iterator<Item = String>) -> Shared {
     let (shared, ours) = queues();
-    tokio::spawn(async move {
-        let wanted = ToHolder::Connections { name };
-        loop {
-            match open(&holder, &wanted) {
-                Ok(port) => match ours.forward(&port).await {
-                    Ended::ConsumerDropped => return,
-                    Ended::HolderExited => tracing::warn!(
-                        "the witness process that holds this node's port has exited; waiting for it to restart"
-                    ),
-                },
-                Err(error) => tracing::debug!(%error, "no witness process holds this node's port"),
-            }
-            sleep(RECONNECT_DELAY).await;
-        }
-    });
+    for name in names {
+        tokio::spawn(receive(holder.to_owned(), ToHolder::Connections { name }, ours.clone()));
+    }
     shared
+}
+
+/// Reconnects whenever the holder restarts.
+async fn receive(holder: PathBuf, wanted: ToHolder, ours: Queues) {
+    loop {
+        match open(&holder, &wanted) {
+            Ok(port) => match ours.forward(&port).await {
+                Ended::ConsumerDropped => return,
+                Ended::HolderExited => tracing::warn!(
+                    "the witness process that holds this node's port has exited; waiting for it to restart"
+                ),
+            },
+            Err(error) => tracing::debug!(%error, "no witness process holds this node's port"),
+        }
+        sleep(RECONNECT_DELAY).await;
+    }
 }
 
 /// Acquires the port for the reachability test of a join. Waits while another node on this machine is joining.
@@ -66,6 +70,7 @@ fn open(holder: &Path, wanted: &ToHolder) -> io::Result<AsyncFd<SharedPort>> {
 }
 
 /// The other ends of [`Shared`].
+#[derive(Clone)]
 struct Queues {
     connections: Sender<(TcpStream, SocketAddr)>,
     datagrams: Sender<(Vec<u8>, SocketAddr)>,

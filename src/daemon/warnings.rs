@@ -8,6 +8,8 @@ pub(super) enum Topic {
     Sampling,
     Limit,
     Sending,
+    CaRotation,
+    Configuration,
     /// The task with this name has crashed.
     Crash(&'static str),
 }

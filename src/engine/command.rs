@@ -463,6 +463,8 @@ pub enum Command {
         /// The packages that give way, each with its current token.
         displaced: Vec<(PackageName, Token)>,
     },
+    /// Issues, cancels or replaces a credential.
+    ChangeCredentials(super::credentials::CredentialChange),
     /// Replaces [`super::State::service_problems`].
     ReportService {
         /// The leader's current findings.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::reason::Reason;
-use super::{LogIndex, WallMillis};
+use super::{LogIndex, State, WallMillis, wording};
 use crate::engine::marker::forced_stop;
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
@@ -29,6 +29,7 @@ pub struct Event {
     ///   `interfaces`, `contested`, `level`, `ending`, `fence_set`, `fence_deleted`, `fence_ordered`, `fencing`,
     ///   `fenced`, `fence_failed`, `fence_confirmed`, `standalone`, `whole`, `profile`, `removed`, `operator`,
     ///   `revoked`.
+    /// - Credentials: `certificate`, `token_cancelled`, `key`, `ca_rotation`, `ca_replaced`.
     /// - Package: `defined`, `deleted`, `run`, `stopped`, `cleared`, `assigned`, `taken_over`, `unowned`, `moving`,
     ///   `moved`, `released`, `failed`, `unready`, `ready`, `failed_everywhere`, `uncontained`, `duplicate`,
     ///   `misconfigured`.
@@ -60,6 +61,21 @@ impl Event {
     pub(crate) fn kind(&self) -> &str {
         let is_report = matches!(self.what.as_str(), "report" | "stopping");
         if is_report && forced_stop(&self.why.to_string()).is_some() { "forced" } else { &self.what }
+    }
+
+    /// Whether a user or a joining machine caused the event. The released format identifies pkgctl's own authors only by name.
+    pub(crate) fn is_requested(&self) -> bool {
+        let author = self.by.split_once('@').map_or(self.by.as_str(), |(author, _node)| author);
+        !matches!(author, "agent" | "planner" | "notifier" | "raft")
+    }
+
+    /// Whether this is the expiry of a session whose node had announced its shutdown.
+    pub(crate) fn follows_shutdown(&self, state: &State) -> bool {
+        let Some(node) = self.node.as_ref().filter(|_| self.what == "expired") else { return false };
+        let mut earlier = state.events.iter().rev().filter(|event| event.index < self.index && event.node == self.node);
+        // A cancellation has the same kind, and differs only in its frozen wording.
+        let last = earlier.find(|event| matches!(event.what.as_str(), "ending" | "session"));
+        last.is_some_and(|event| event.why.to_string() == wording::shutting_down(state.level, node))
     }
 
     /// A copy with the reason rendered as text, as the API shows it.

@@ -36,7 +36,7 @@ impl Level {
     /// probes and flapping are recorded; there is a two-node mode.
     pub const FOURTH: Self = Self(4);
     /// Release 0.5.0: the history of replicated copies is recorded, and PostgreSQL copies report outside writes and their
-    /// readiness.
+    /// readiness; earlier definitions are kept, and every credential can be replaced.
     pub const FIFTH: Self = Self(5);
     /// The level of this binary.
     pub const PROGRAM: Self = Self::FIFTH;
@@ -187,7 +187,7 @@ impl Command {
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
             Command::ReportHooks { .. } | Command::ReportPowerTest { .. } | Command::ReportPeers { .. } => Level::FIFTH,
-            Command::MoveDisplacing { .. } => Level::FIFTH,
+            Command::MoveDisplacing { .. } | Command::ChangeCredentials(_) => Level::FIFTH,
             Command::SetTwoNode { .. } => Level::FOURTH,
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,

@@ -19,6 +19,7 @@
 //! - `steering`: route metrics, and the schedule of calls to a cloud provider.
 //! - `containment`: inspection reports, and the guarantee that follows from them.
 //! - [`kv`]: the key/value store. [`operator`]: remote API users and their roles.
+//! - [`credentials`]: join tokens, users' keys and the rotation of the CA. [`revisions`]: earlier package definitions.
 //! - `backup`: the contents of a cluster backup, and the commands that restore them.
 //! - [`level`]: the feature level that all members support. `compat`: old names, and stored text that depends on the level.
 //! - `marker`: facts that released formats carry as text. `backoff`: exponential backoff.
@@ -38,6 +39,7 @@ pub mod command;
 mod compat;
 pub(crate) mod connections;
 pub(crate) mod containment;
+pub mod credentials;
 pub mod dependencies;
 pub mod event;
 pub mod everywhere;
@@ -71,6 +73,7 @@ pub(crate) mod redact;
 pub mod rejected;
 pub mod replication;
 pub mod retry;
+pub mod revisions;
 pub(crate) mod rollout;
 pub mod standalone;
 pub mod state;

@@ -106,7 +106,7 @@ pub const EVENTS: &[(&str, Severity)] = &[
     ("revoked", Severity::Info),
 ];
 
-fn severity_of(kind: &str) -> Option<Severity> {
+pub(crate) fn severity_of(kind: &str) -> Option<Severity> {
     EVENTS.iter().find(|(what, _)| *what == kind).map(|(_, severity)| *severity)
 }
 

@@ -217,6 +217,10 @@ pub enum Rejected {
     OperatorRevoked { name: ClientName },
     #[error("request ID {request} was used for another request; nothing was changed. Use a new ID")]
     RequestNameTaken { request: kv::RequestId },
+    #[error("there is no unused join token with the ID {id}; `pkgctl cluster token --list` lists them")]
+    NoSuchToken { id: String },
+    #[error("no node can join until the CA rotation has ended ({progress}); nothing was changed")]
+    CaRotation { progress: String },
     /// Any other invalid command.
     #[error("{0}")]
     Invalid(String),

@@ -191,6 +191,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         added_fence_devices: state.added_fence_devices.clone(),
         down: [(me, wall)].into(),
         packages: state.packages.clone(),
+        revisions: state.revisions.clone(),
         containment: state.containment.clone(),
         ownerships: state.ownerships.clone(),
         kv: state.kv.clone(),

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::containment::{Containment, OwedStop};
+use super::credentials::CredentialRecords;
 use super::everywhere::LocalReport;
 use super::fence::{Awaiting, FenceDevice, Fencing, LeveledDevice};
 use super::interfaces::{ContestedAddresses, DeadInterfaces};
@@ -24,6 +25,7 @@ use super::placement::readiness::Evidence;
 use super::reason::Reason;
 use super::replication::{CopyHistory, Details, Replication};
 use super::retry::Failures;
+use super::revisions::Revisions;
 use super::rollout::Rollout;
 use super::standalone::Standalone;
 use super::switchover::Switchovers;
@@ -135,6 +137,9 @@ pub struct State {
     pub retimed: BTreeMap<SessionId, LogIndex>,
     /// Packages by name.
     pub packages: BTreeMap<PackageName, PackageEntry>,
+    /// The earlier definitions of packages, from level 5 on.
+    #[serde(default, skip_serializing_if = "Revisions::is_empty")]
+    pub revisions: Revisions,
     /// Each package's latest update or restart, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<PackageName, Rollout>,
@@ -171,6 +176,9 @@ pub struct State {
     /// All remote users, including revoked ones.
     #[serde(default)]
     pub operators: BTreeMap<ClientName, Operator>,
+    /// The issuers of join tokens, the keys of remote users and the rotation of the CA, from level 5 on.
+    #[serde(default, skip_serializing_if = "CredentialRecords::is_unused")]
+    pub credentials: CredentialRecords,
     /// The delivery progress of each notification target.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Told>,

@@ -51,6 +51,12 @@ impl<'a> Tolerance<'a> {
         self.up.intersection(&self.state.raft_voters).copied().filter(is_needed).collect()
     }
 
+    /// Like [`Self::needed_voters`], but the other drained nodes also count as down, because they may be about to reboot.
+    pub(crate) fn is_needed_despite_drains(&self, node: NodeId) -> bool {
+        let up = self.up.iter().copied().filter(|other| *other == node || !self.state.drained.contains_key(other));
+        Self::of(self.state, up.collect()).needed_voters().contains(&node)
+    }
+
     fn in_force(&self) -> impl Iterator<Item = &BTreeSet<NodeId>> {
         self.state.lease_sets.values().chain([&self.state.raft_voters])
     }

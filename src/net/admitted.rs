@@ -47,8 +47,8 @@ fn while_admitted(body: Body, admits: Admits, subject: Subject) -> Body {
 /// The response to a caller that has a valid certificate but is not in the replicated state.
 pub(super) fn not_admitted(subject: &Subject) -> Response {
     let message = format!(
-        "{subject} is not authorized in this cluster: it was removed or revoked, or this member does not know it \
-         yet; nothing was changed"
+        "{subject} is not authorized in this cluster: it was removed or revoked, its certificate has expired or was \
+         replaced, or this member does not know it yet; nothing was changed"
     );
     let body = serde_json::json!({"code": "not_admitted", "message": message});
     (StatusCode::FORBIDDEN, axum::Json(body)).into_response()

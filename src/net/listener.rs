@@ -23,7 +23,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::admitted::{not_admitted, still_admitted};
 use super::http::{self, Caller};
-use super::identity::{Bearer, Subject};
+use super::identity::credentials::CertificateFacts;
+use super::identity::{Bearer, ClientName, Subject};
 use super::introduction::{self, Tokens};
 use super::join::{self, JoinService};
 use super::peers;
@@ -80,6 +81,9 @@ pub enum Standing {
 /// Authorises a peer with a valid certificate. It is called for every connection, request and chunk of a streamed
 /// response.
 pub type Admits = Arc<dyn Fn(&Subject) -> Standing + Send + Sync>;
+
+/// Whether a remote user's certificate has neither expired nor been replaced. It is called together with [`Admits`].
+pub(crate) type UserCheck = Arc<dyn Fn(&ClientName, &CertificateFacts) -> bool + Send + Sync>;
 
 /// The services offered on the cluster port.
 pub struct PortServices<P, J> {
@@ -144,9 +148,19 @@ impl Listener {
 
     /// Serves until the future is dropped, which ends every connection.
     pub async fn serve<P: PeerService, J: JoinService + Tokens>(self, tls: ServerTls, services: PortServices<P, J>) {
+        self.serve_checking_users(tls, services, Arc::new(|_, _| true)).await;
+    }
+
+    /// Like [`Self::serve`], but a remote user must also pass `user_check`.
+    pub(crate) async fn serve_checking_users<P: PeerService, J: JoinService + Tokens>(
+        self,
+        tls: ServerTls,
+        services: PortServices<P, J>,
+        user_check: UserCheck,
+    ) {
         let (handshakes, refusals, removed) =
             (SourceLimit::new(HANDSHAKES_PER_SOURCE), Refusals::default(), Refusals::default());
-        let port = Port { tls, services, handshakes, refusals, removed, joins: JoinSlots::default() };
+        let port = Port { tls, services, user_check, handshakes, refusals, removed, joins: JoinSlots::default() };
         let mut summary = interval(TELL_EVERY);
         summary.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut removed_summary = interval(TELL_REMOVED_EVERY);
@@ -183,6 +197,7 @@ impl Listener {
 struct Port<P, J> {
     tls: ServerTls,
     services: PortServices<P, J>,
+    user_check: UserCheck,
     /// Handshakes in progress, by address.
     handshakes: SourceLimit,
     refusals: Refusals,
@@ -223,6 +238,7 @@ impl<P, J> Clone for Port<P, J> {
         Self {
             tls: self.tls.clone(),
             services: self.services.clone(),
+            user_check: self.user_check.clone(),
             handshakes: self.handshakes.clone(),
             refusals: self.refusals.clone(),
             removed: self.removed.clone(),
@@ -247,8 +263,18 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         }
     }
 
+    /// Narrows [`PortServices::admits`] to the certificate of one connection.
+    fn admits_certificate(&self, certificate: Option<CertificateFacts>) -> Admits {
+        let admits = self.services.admits.clone();
+        let user_check = self.user_check.clone();
+        Arc::new(move |subject| match subject {
+            Subject::Client(name) if !certificate.as_ref().is_some_and(|it| user_check(name, it)) => Standing::Unknown,
+            Subject::Client(_) | Subject::Node(_) => admits(subject),
+        })
+    }
+
     async fn dispatch(
-        self,
+        mut self,
         service: Service,
         bearer: Option<Bearer>,
         stream: ServerStream,
@@ -258,6 +284,14 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         let subject = bearer.map(|bearer| bearer.subject);
         // An authenticated client releases its handshake permit now. Any other keeps it until it gets a join slot.
         let handshake_permit = subject.is_none().then_some(handshake_permit);
+        if service == Service::Http {
+            let certificate =
+                stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(CertificateFacts::of);
+            self.services.admits = self.admits_certificate(certificate.clone());
+            if let Some(certificate) = certificate {
+                self.services.router = self.services.router.layer(axum::Extension(certificate));
+            }
+        }
         match (service, subject) {
             (Service::Join, _) => self.join(stream, here, (there, handshake_permit)).await,
             (Service::Introduction, _) => self.introduce(stream, (there, handshake_permit)).await,
@@ -267,7 +301,10 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
                 http::serve_stream(router, stream, Caller::Remote(subject)).await;
             }
             (Service::Http, Some(subject)) => {
-                self.refusals.add(there, &format!("{subject} was refused: not known in the cluster"));
+                self.refusals.add(
+                    there,
+                    &format!("{subject} was refused: not known in the cluster, or its certificate is no longer valid"),
+                );
                 let refusing = axum::Router::new().fallback({
                     let subject = subject.clone();
                     async move || not_admitted(&subject)

@@ -9,6 +9,7 @@ pub mod constraints;
 pub mod definition;
 pub mod file;
 mod foreign;
+pub(crate) mod json_schema;
 pub mod kind;
 pub mod name;
 pub mod need;
@@ -21,6 +22,7 @@ pub mod secret;
 pub mod storage;
 pub mod text;
 pub mod units;
+pub(crate) mod unknown_keys;
 pub(crate) mod uuid;
 
 pub use crate::package::compat::in_package::*;

@@ -145,6 +145,7 @@ fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
     assert!(!browser.text("#panel").contains("Move here"), "n2 is down");
     browser.run("location.hash = '#history'");
     browser.shows("#panel", "testpkg1 failover");
+    browser.shows("#panel .changes", "defined testpkg1");
 }
 
 #[lab]
@@ -267,7 +268,10 @@ fn viewer_and_operator_roles_are_enforced() {
     assert_eq!(ctl(&["status"]).0, 0);
     for words in [&["stop", "testpkg1"][..], &["logs", "testpkg1"], &["kv", "get", "a"], &["cluster", "token"]] {
         let (code, said) = ctl(words);
-        assert!(code == 4 && said.contains("permission denied for operator noc"), "{words:?}: {code}, {said}");
+        assert!(
+            code == 4 && said.contains("permission denied for remote user noc (viewer)"),
+            "{words:?}: {code}, {said}"
+        );
     }
     // The role is checked on every request, so the certificate need not change.
     bench.ctl("n1", &["cluster", "role", "noc", "operator", "--packages", "testpkg1"]);

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod archiving;
+mod credentials;
 mod damage;
 mod disks;
 mod handover;

@@ -189,6 +189,8 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
         // The witness's own restart can interrupt the exchange; the error then says to join again with the same token.
         bench.until("the node joins", || bench.try_ctl(node, &["cluster", "join", &token]).0 == 0);
     }
+    // The shared port finds a cluster by its CA.
+    bench.until("the CA is replaced", || bench.try_ctl("n1", &["cluster", "rotate-ca"]).0 == 0);
     bench.run_package(&["n1", "n2"]);
     let (owner, watch) = (bench.owner(), bench.watch());
     let at = bench.lab.power_off(&owner).unwrap();

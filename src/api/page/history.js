@@ -61,7 +61,22 @@ export async function showAll(panel, heading) {
         )
       : null;
   const none = all.length === 0 ? h("p", {}, "No incidents in the last 7 days.") : null;
-  fill(panel, h("h2", { tabindex: "-1" }, heading), none, list(all.slice(0, SHOWN_MAX), true), more);
+  fill(panel, h("h2", { tabindex: "-1" }, heading), none, list(all.slice(0, SHOWN_MAX), true), more, await changes());
+}
+
+/** The latest changes that users have made. The listeners without authentication do not serve them. */
+async function changes() {
+  /** @type {{wall: number, by: string, what: string, why: string, package?: string, node?: string}[] | null} */
+  const events = await get(`v1/audit?last_ms=${7 * DAY_MS}`).catch(() => null);
+  if (!events) return null;
+  const items = events
+    .reverse()
+    .slice(0, SHOWN_MAX)
+    .map(({ wall, by, what, why, package: name, node }) =>
+      h("li", {}, when(wall), " ", h("strong", {}, by), `: ${what} ${name ?? node ?? ""} (${why})`),
+    );
+  const content = items.length > 0 ? h("ol", { class: "incidents changes" }, items) : h("p", {}, "No changes.");
+  return h("section", {}, h("h3", {}, "Changes in the last 7 days"), content);
 }
 
 /**

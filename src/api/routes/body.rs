@@ -12,26 +12,36 @@ use tokio::time::timeout;
 
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::net::http::Caller;
+use crate::net::http::{Caller, Login};
 use crate::package::{NodeName, PackageName};
 
 /// How long a body may take to arrive.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The caller that the listener identified, as recorded in the ledger: `root`, `user 1000`, `operator anna`.
+/// The caller that the listener identified, as recorded in the ledger: `root`, `root (login anna)`, `user 1000`,
+/// `operator anna`.
 #[derive(Clone, Debug)]
 pub struct By(pub String);
+
+impl By {
+    pub(super) async fn of(caller: Option<&Caller>, login: Option<Login>) -> Self {
+        let who = match caller {
+            Some(Caller::Local { uid: 0 }) => "root".to_owned(),
+            Some(caller @ (Caller::Local { .. } | Caller::Remote(_) | Caller::Plain { .. })) => caller.to_string(),
+            None => "unknown user".to_owned(),
+        };
+        match login {
+            Some(login) => Self(format!("{who} (login {})", login.name().await)),
+            None => Self(who),
+        }
+    }
+}
 
 impl<S: Send + Sync> FromRequestParts<S> for By {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {
-        let who = match parts.extensions.get::<Caller>() {
-            Some(Caller::Local { uid: 0 }) => "root".to_owned(),
-            Some(caller @ (Caller::Local { .. } | Caller::Remote(_) | Caller::Plain { .. })) => caller.to_string(),
-            None => "unknown user".to_owned(),
-        };
-        Ok(By(who))
+        Ok(Self::of(parts.extensions.get(), parts.extensions.get().copied()).await)
     }
 }
 
@@ -137,7 +147,13 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let Raw(bytes) = Raw::from_request(request, state).await?;
-        let text: &[u8] = if bytes.is_empty() { b"{}" } else { &bytes };
+        Self::parse(&bytes)
+    }
+}
+
+impl<T: DeserializeOwned> Body<T> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, ApiError> {
+        let text: &[u8] = if bytes.is_empty() { b"{}" } else { bytes };
         let bad = |why: String| ApiError::bad_request(format!("invalid request body: {why}"));
         // Serde would accept an array as positional fields, and an empty array as all defaults.
         if text.trim_ascii_start().first() != Some(&b'{') {
@@ -150,7 +166,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
 
 /// Rewrites `7.0`, an integer in JSON Schema but not for serde, as `7` and spaces. Going through `serde_json::Value`
 /// would round large numbers, hide duplicate keys and lose the positions of errors.
-fn without_zero_fractions(json: &[u8]) -> Vec<u8> {
+pub(super) fn without_zero_fractions(json: &[u8]) -> Vec<u8> {
     let mut json = json.to_vec();
     let (mut at, mut in_string) = (0, false);
     while let Some(&byte) = json.get(at) {

@@ -1,36 +1,66 @@
 //! Issuing and revoking the certificates of remote users.
 
+use std::num::NonZeroU32;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use serde::Deserialize;
 
-use super::body::{Body, By, PathName};
+use super::body::{Body, By, PathName, QueryParams};
 use super::packages::change;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
+use crate::api::types::credentials::{CertificateIssued, Revoked, UserView};
 use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
-use crate::engine::operator::{ClientName, Grant};
-use crate::engine::{Command, Rejected};
+use crate::engine::credentials::{CredentialChange, UserCertificate};
+use crate::engine::operator::{ClientName, Grant, Operator};
+use crate::engine::state::Cluster;
+use crate::engine::{Command, Level, Rejected, WallMillis};
+use crate::net::identity::credentials::CertificateFacts;
 use crate::net::identity::{Authority, IdentityError};
 
-/// `PUT /v1/cluster/clients/NAME`: signs a certificate, and returns it only after the name is committed to the log.
-pub async fn issue<D: Backend>(
+/// The query of `PUT /v1/cluster/clients/NAME`.
+#[derive(Deserialize)]
+pub(super) struct CertificateOptions {
+    /// The certificate expires after this many seconds.
+    valid_s: Option<NonZeroU32>,
+    /// The user's earlier keys become invalid.
+    #[serde(default)]
+    replace: bool,
+}
+
+/// `PUT /v1/cluster/clients/NAME`: signs a certificate, and returns it only after it is recorded in the log.
+pub(super) async fn issue<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
+    QueryParams(options): QueryParams<CertificateOptions>,
     by: By,
     Body(asked): Body<ClientRequest>,
-) -> Result<Json<ClientIssued>, ApiError> {
+) -> Result<Json<CertificateIssued>, ApiError> {
     let name = name(&given)?;
-    let (cluster, endpoints) = backend.read(|state| (state.cluster.clone(), member_addresses(state)));
-    let unknown = || {
-        BackendError::Unavailable("this node has not received the cluster state yet; try again in a moment".to_owned())
+    let (cluster, endpoints, level, ca_since) = backend
+        .read(|state| (current_cluster(state), member_addresses(state), state.level, state.credentials.ca_since));
+    let cluster = cluster?;
+    let expires = options.valid_s.map(|seconds| WallMillis(backend.wall().0 + u64::from(seconds.get()) * 1000));
+    let certificate = Authority::of(&cluster).and_then(|it| it.sign_client_until(&asked.request, &name, expires));
+    let certificate = certificate.map_err(signing_error)?;
+    let facts = CertificateFacts::of_pem(&certificate).expect("a certificate that was just signed is well-formed");
+    let expires = expires.and(Some(facts.expires));
+    let command = if level >= Level::FIFTH || options.replace {
+        let certificate = UserCertificate { key: facts.key, expires, ca_since, replaces: options.replace };
+        Command::ChangeCredentials(CredentialChange::IssueCertificate { name, grant: asked.grant, certificate })
+    } else {
+        Command::AdmitOperator { name, grant: asked.grant }
     };
-    let cluster = cluster.ok_or_else(unknown)?;
-    let authority = Authority::load(cluster.id, &cluster.ca_certificate, &cluster.ca_key);
-    let certificate =
-        authority.and_then(|authority| authority.sign_client(&asked.request, &name)).map_err(signing_error)?;
-    let Json(_) = change(&backend, Command::AdmitOperator { name, grant: asked.grant }, by).await?;
-    Ok(Json(ClientIssued { certificate, authority: cluster.ca_certificate, endpoints }))
+    let Json(_) = change(&backend, command, by).await?;
+    let issued = ClientIssued { certificate, authority: cluster.ca_certificate, endpoints };
+    Ok(Json(CertificateIssued { issued, expires, replaced: options.replace }))
+}
+
+pub(super) fn current_cluster(state: &crate::engine::State) -> Result<Cluster, BackendError> {
+    let unknown = "this node has not received the cluster state yet; try again in a moment";
+    state.cluster.clone().ok_or_else(|| BackendError::Unavailable(unknown.to_owned()))
 }
 
 /// `PUT /v1/cluster/clients/NAME/role`: changes the permissions of all the user's certificates.
@@ -48,20 +78,27 @@ pub async fn set_role<D: Backend>(
 }
 
 /// `DELETE /v1/cluster/clients/NAME`.
-pub async fn revoke<D: Backend>(
+pub(super) async fn revoke<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
-) -> Result<Json<Changed>, ApiError> {
-    change(&backend, Command::RevokeOperator { name: name(&given)? }, by).await
+) -> Result<Json<Revoked>, ApiError> {
+    let tokens_cancelled = backend.read(|state| state.level >= Level::FIFTH);
+    let Json(changed) = change(&backend, Command::RevokeOperator { name: name(&given)? }, by).await?;
+    Ok(Json(Revoked { changed, tokens_cancelled }))
 }
 
 /// `GET /v1/cluster/clients`.
-pub async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<ClientView>>, ApiError> {
+pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<UserView>>, ApiError> {
     backend.linearize().await?;
-    let view =
-        |(name, operator): (&ClientName, &_)| ClientView { name: name.clone(), operator: Clone::clone(operator) };
-    Ok(Json(backend.read(|state| state.operators.iter().map(view).collect())))
+    Ok(Json(backend.read(|state| {
+        let view = |(name, operator): (&ClientName, &Operator)| UserView {
+            client: ClientView { name: name.clone(), operator: operator.clone() },
+            expires: state.credentials.users.get(name).and_then(|keys| keys.expires),
+            outdated: state.has_outdated_certificate(name),
+        };
+        state.operators.iter().map(view).collect()
+    })))
 }
 
 fn member_addresses(state: &crate::engine::State) -> Vec<std::net::SocketAddr> {
@@ -72,7 +109,7 @@ fn name(given: &str) -> Result<ClientName, ApiError> {
     ClientName::new(given).map_err(ApiError::bad_request)
 }
 
-fn signing_error(error: IdentityError) -> ApiError {
+pub(super) fn signing_error(error: IdentityError) -> ApiError {
     match error {
         IdentityError::Request { .. } => ApiError::bad_request(error.to_string()),
         IdentityError::Io { .. }

@@ -1,4 +1,4 @@
-//! Cluster administration: join tokens, node removal, key rotation, tuning and `node leave`.
+//! Cluster administration: node removal, key rotation, tuning and `node leave`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::body::{Body, By, QueryParams};
 use super::packages::change;
 use super::switchover::{Evacuation, WithEffects};
-use crate::api::backend::{Backend, TOKEN_VALID_S};
+use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::types::{
-    Changed, IssuedToken, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest,
-};
+use crate::api::types::{Changed, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest};
 use crate::engine::apply::removal_waits_for_nobody;
 use crate::engine::state::State as ClusterState;
 use crate::engine::{Command, Level, NodeId, SessionId};
 use crate::package::{Millis, PackageName};
 use crate::raft::PeerProgress;
-
-/// `POST /v1/cluster/token`.
-pub async fn token<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<IssuedToken>, ApiError> {
-    let offer = backend.new_token(TOKEN_VALID_S)?;
-    let Json(_) = change(&backend, Command::IssueToken { digest: offer.digest, expires: offer.expires }, by).await?;
-    Ok(Json(IssuedToken { token: offer.token, valid_s: offer.valid_s }))
-}
 
 /// `POST /v1/cluster/remove`: responds as soon as the removal has begun. `status` shows its progress.
 pub async fn remove<D: Backend>(

@@ -1,4 +1,4 @@
-//! Package incidents, reconstructed from the events stored on this node.
+//! Package incidents and users' changes, reconstructed from the events stored on this node.
 
 use axum::Json;
 use axum::extract::State;
@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::body::{QueryParams, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
+use crate::engine::event::Event;
 use crate::engine::incident::{Incident, Incidents};
 use crate::engine::{LogIndex, WallMillis};
 
@@ -42,4 +43,25 @@ pub async fn list<D: Backend>(
         incident.until.is_none_or(|until| until >= since) && wanted.id.is_none_or(|id| incident.id == LogIndex(id))
     };
     Ok(Json(incidents.finish().into_iter().filter(is_wanted).collect()))
+}
+
+/// `GET /v1/audit?last_ms=MS&package=P`.
+#[derive(Deserialize)]
+pub(super) struct ChangesQuery {
+    last_ms: Option<u64>,
+    package: Option<String>,
+}
+
+/// The events that users have caused, oldest first.
+pub(super) async fn changes<D: Backend>(
+    State(backend): State<D>,
+    QueryParams(wanted): QueryParams<ChangesQuery>,
+) -> Result<Json<Vec<Event>>, ApiError> {
+    let package = wanted.package.as_deref().map(name).transpose()?;
+    let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
+    // Includes a change that another member has just accepted. Without quorum, this node's record is all there is.
+    let _ = backend.catch_up().await;
+    let is_wanted =
+        |event: &&Event| event.is_requested() && event.wall >= since && (package.is_none() || event.package == package);
+    Ok(Json(backend.history(since).await.iter().filter(is_wanted).map(Event::in_words).collect()))
 }

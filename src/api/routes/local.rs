@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 
 use super::body::{Body, By, Root};
@@ -16,6 +16,7 @@ use super::packages::change;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
+use crate::api::types::credentials::Erased;
 use crate::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, StandalonePlan, StandaloneRequest};
 use crate::engine::kv::Range;
 use crate::engine::{Command, State as ClusterState};
@@ -59,7 +60,19 @@ pub fn local_routes<L: LocalBackend>(backend: L) -> Router {
         .route("/v1/cluster/leave/keys", get(keys::<L>))
         .route("/v1/cluster/leave", get(leave_plan::<L>).post(leave::<L>))
         .method_not_allowed_fallback(super::no_such_method)
+        .layer(axum::middleware::from_fn(super::audit::log))
         .with_state(backend)
+}
+
+/// `POST /v1/cluster/erase`, which a node also serves outside a cluster. `erase` receives the caller's name.
+pub(crate) fn erase_route<F>(erase: impl Fn(String) -> F + Clone + Send + Sync + 'static) -> Router
+where
+    F: Future<Output = Result<Json<Erased>, ApiError>> + Send + 'static,
+{
+    Router::new()
+        .route("/v1/cluster/erase", post(move |Root(by): Root| erase(by)))
+        .method_not_allowed_fallback(super::no_such_method)
+        .layer(axum::middleware::from_fn(super::audit::log))
 }
 
 /// `GET /v1/raft/force-standalone`: preview only.

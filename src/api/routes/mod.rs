@@ -1,10 +1,13 @@
 //! The routes of a member node, one file per topic. Every change is submitted as a command through the backend.
 
+mod audit;
 mod backup;
 mod body;
+mod ca_rotation;
 mod clients;
 mod cluster;
 mod confirm_off;
+mod definition;
 mod description;
 mod diagnostics;
 mod fence;
@@ -27,10 +30,12 @@ mod preflight;
 mod processes;
 mod raft;
 mod replicas;
+mod revisions;
 mod rollout;
 mod standby;
 mod status;
 mod switchover;
+mod tokens;
 mod two_node;
 
 use std::sync::Arc;
@@ -38,7 +43,7 @@ use std::sync::Arc;
 use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::middleware;
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use axum::{Extension, Router};
 
 use super::backend::Backend;
@@ -51,6 +56,7 @@ pub use cluster::Leaving;
 pub use description::describe;
 pub(crate) use hosts::KnownHosts;
 pub use kv::{APPLIED, CREATED, REVISION};
+pub(crate) use local::erase_route;
 pub use local::{LocalBackend, local_routes};
 pub use log::{NEXT_OFFSET, read_log};
 pub use nodes::TermRequest;
@@ -60,6 +66,7 @@ pub(crate) use plain::status_routes;
 #[doc(hidden)]
 pub use status::status_of;
 pub(crate) use switchover::WithEffects;
+pub(crate) use tokens::token_command;
 
 /// Longest body accepted, in bytes.
 const BODY_MAX_BYTES: usize = 1 << 20;
@@ -78,7 +85,9 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/diagnostics", get(diagnostics::collect::<D>))
         .route("/v1/diagnostics/redact", post(diagnostics::redact::<D>))
         .route("/v1/incidents", get(incidents::list::<D>))
+        .route("/v1/audit", get(incidents::changes::<D>))
         .route("/v1/packages/{name}", put(packages::define::<D>).get(packages::show::<D>).delete(packages::delete::<D>))
+        .route("/v1/packages/{name}/revisions", get(revisions::list::<D>))
         .route("/v1/packages/{name}/owner", get(packages::owner::<D>))
         .route("/v1/packages/{name}/view", get(packages::view::<D>))
         .route("/v1/packages/{name}/check", post(packages::examine::<D>))
@@ -98,7 +107,9 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/packages/{name}/log", get(log::log::<D>))
         .route("/v1/cluster/init", post(cluster::member_already))
         .route("/v1/cluster/join", post(cluster::member_already))
-        .route("/v1/cluster/token", post(cluster::token::<D>))
+        .route("/v1/cluster/token", post(tokens::issue::<D>))
+        .route("/v1/cluster/tokens", get(tokens::list::<D>))
+        .route("/v1/cluster/tokens/{name}", delete(tokens::cancel::<D>))
         .route("/v1/cluster/backup", get(backup::backup::<D>))
         .route("/v1/cluster/restore", post(backup::restore::<D>).layer(DefaultBodyLimit::max(SETTINGS_MAX_BYTES)))
         .route("/v1/cluster/remove", post(cluster::remove::<D>))
@@ -107,6 +118,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .route("/v1/cluster/two-node", get(two_node::show::<D>).put(two_node::set::<D>))
         .route("/v1/tune", post(cluster::tune::<D>))
         .route("/v1/cluster/rotate-key", post(cluster::rotate_key::<D>))
+        .route("/v1/cluster/rotate-ca", get(ca_rotation::show::<D>).post(ca_rotation::begin::<D>))
         .route("/v1/cluster/clients", get(clients::list::<D>))
         .route("/v1/cluster/clients/{name}", put(clients::issue::<D>).delete(clients::revoke::<D>))
         .route("/v1/cluster/clients/{name}/role", put(clients::set_role::<D>))
@@ -152,7 +164,7 @@ pub async fn no_such_method() -> ApiError {
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", "method not allowed for this route")
 }
 
-/// Adds the fallbacks for unknown routes and methods, and the default body size limit.
+/// Adds the fallbacks for unknown routes and methods, the default body size limit and the audit log.
 fn with_defaults<D: Backend>(routes: Router<D>) -> Router<D> {
     routes
         .fallback(async || {
@@ -164,4 +176,5 @@ fn with_defaults<D: Backend>(routes: Router<D>) -> Router<D> {
         })
         .method_not_allowed_fallback(no_such_method)
         .layer(DefaultBodyLimit::max(BODY_MAX_BYTES))
+        .layer(middleware::from_fn(audit::log))
 }

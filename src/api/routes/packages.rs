@@ -6,14 +6,13 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 
 use super::body::{Body, By, Freshness, PathName, QueryParams, name};
+use super::definition::Definition;
 use super::permits::is_admin;
 use super::preflight::affected;
 use super::switchover::{WithEffects, with_effects};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::types::{
-    Changed, CheckRequest, DefineRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped,
-};
+use crate::api::types::{Changed, CheckRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped};
 use crate::engine::Level;
 use crate::engine::command::StopScope;
 use crate::engine::containment::OwedStop;
@@ -43,24 +42,36 @@ pub(super) async fn change<D: Backend>(backend: &D, command: Command, by: By) ->
 pub struct DefineOptions {
     #[serde(default)]
     force: bool,
+    /// For a package file, which cannot carry `replaces` in the body.
+    replaces: Option<LogIndex>,
+}
+
+/// The response to `PUT /v1/packages/P`.
+#[derive(serde::Serialize)]
+pub(super) struct Defined {
+    #[serde(flatten)]
+    changed: Changed,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// `PUT /v1/packages/P`.
-pub async fn define<D: Backend>(
+pub(super) async fn define<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     QueryParams(options): QueryParams<DefineOptions>,
     by: By,
-    Body(request): Body<DefineRequest>,
-) -> Answer<Changed> {
+    Definition { request, warnings }: Definition,
+) -> Answer<Defined> {
     let package = name(&given)?;
     let definition = checked(&package, request.definition)?;
     super::replicas::check_configuration(&backend, &definition).await?;
-    if let Some(replaces) = request.replaces.filter(|_| !options.force) {
+    let replaces = request.replaces.or(options.replaces);
+    if let Some(replaces) = replaces.filter(|_| !options.force) {
         super::rollout::check_update(&backend, &definition, replaces, &by).await?;
     }
-    let command = Command::DefinePackage { definition, replaces: request.replaces };
-    change(&backend, command, by).await
+    let Json(changed) = change(&backend, Command::DefinePackage { definition, replaces }, by).await?;
+    Ok(Json(Defined { changed, warnings }))
 }
 
 /// `GET /v1/packages/P/view`: reads this node's copy, so it works without a leader.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::local::{Local, LocalFacts};
-use crate::api::types::warning::WarningKind::VotersDown;
+use crate::api::types::warning::WarningKind::{ManualTakeover, VotersDown};
 use crate::engine::replication::Group;
 use crate::engine::{NodeId, State};
 use crate::raft::RaftStatus;
@@ -55,7 +55,7 @@ pub(super) fn warnings(
 /// The warning of a healthy pair whose takeover needs an operator.
 fn manual_takeover(state: &State) -> Option<String> {
     let cause = match state.nodes.iter().find(|(id, _)| !state.fence_devices.contains_key(id)) {
-        _ if state.two_node.fence_delay.is_none() => "automatic fencing is off".to_owned(),
+        _ if state.two_node.fence_delay.is_none() => ManualTakeover.to_string(),
         Some((_, node)) => format!("{} has no fence device", node.name),
         None => return None,
     };

@@ -30,6 +30,7 @@ fn required_role(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/changes"
         | "/v1/cluster/two-node"
         | "/v1/incidents"
+        | "/v1/audit"
         | "/v1/plan"
         | "/v1/raft"
         | "/v1/fences"
@@ -41,6 +42,7 @@ fn required_role(method: &Method, route: &str) -> (Role, bool) {
         | "/v1/packages/{name}"
         | "/v1/packages/{name}/view"
         | "/v1/packages/{name}/owner"
+        | "/v1/packages/{name}/revisions"
         | "/v1/packages/{name}/rollout"
         | "/v1/packages/{name}/why"
             if is_read =>
@@ -96,7 +98,11 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
         let answer = next.run(Request::from_parts(parts, body)).await;
         return if reads_output { answer } else { without_output(answer).await };
     };
-    let By(who) = By::from_request_parts(&mut parts, &()).await.unwrap_or_else(|_| By("you".to_owned()));
+    let who = match parts.extensions.get::<Caller>() {
+        Some(Caller::Remote(Subject::Client(name))) => format!("remote user {name} ({})", granted.role.word()),
+        Some(caller) => caller.to_string(),
+        None => "an unknown user".to_owned(),
+    };
     let text = format!(
         "permission denied for {who}: {why}. Nothing was changed; an admin can grant access (`pkgctl cluster role \
          --help`)"
@@ -147,6 +153,8 @@ mod tests {
         ("get", "/v1/changes", Role::Viewer),
         ("get", "/v1/cluster/two-node", Role::Viewer),
         ("get", "/v1/incidents", Role::Viewer),
+        ("get", "/v1/audit", Role::Viewer),
+        ("get", "/v1/packages/{name}/revisions", Role::Viewer),
         ("get", "/v1/plan", Role::Viewer),
         ("get", "/v1/raft", Role::Viewer),
         ("get", "/v1/fences", Role::Viewer),

@@ -5,11 +5,14 @@ use std::net::IpAddr;
 
 use crate::api::local::Local;
 use crate::api::types::warning::WarningKind::NoStandby;
+use crate::engine::NodeId;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::occupancy::Occupancy;
 use crate::engine::placement::{Obstacle, Placement, place_among};
 use crate::engine::planner::displacement;
+use crate::engine::replication::Group;
 use crate::engine::state::{Desired, Ownership, PackageEntry, State};
+use crate::engine::tolerance::Tolerance;
 use crate::engine::view::unserved;
 use crate::package::PackageName;
 
@@ -29,6 +32,23 @@ pub(super) fn warnings(state: &State, local: &Local, survives: usize) -> Vec<Str
     all.extend(silent_gateways(state));
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     all
+}
+
+/// Why shutting a node down would cost quorum or block commits. Other drained nodes count as down, because they may be about to
+/// reboot.
+pub(super) fn shutdown_risk(state: &State, tolerance: &Tolerance, node: NodeId) -> Option<String> {
+    let drained = || state.drained.keys().filter(|other| **other != node);
+    let others: String =
+        drained().map(|id| format!("; {} is drained and counts as down", state.name_of(*id))).collect();
+    if tolerance.is_needed_despite_drains(node) {
+        return Some(format!("the cluster needs its vote for quorum{others}"));
+    }
+    let absent: BTreeSet<NodeId> = drained().copied().chain([node]).collect();
+    let is_blocked = |entry| {
+        Group::of(state, entry).is_some_and(|it| it.in_sync().any(|id| id == node) && it.lacks_copies_without(&absent))
+    };
+    let (package, ..) = running(state).find(|(_, entry, _)| is_blocked(entry))?;
+    Some(format!("commits of '{package}' would wait, because fewer than `min_copies` copies would be in sync{others}"))
 }
 
 fn running(state: &State) -> impl Iterator<Item = (&PackageName, &PackageEntry, &Ownership)> {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::body::QueryParams;
 use super::pair_status;
+use super::standby::shutdown_risk;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::{Local, LocalFacts};
@@ -65,10 +66,13 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
         json.live = facts.live;
     }
     if let Some(leader) = &leader {
-        json.needed_voters = Some(backend.read(|state| {
-            let needed = tolerance(state, &local, leader).needed_voters();
-            needed.iter().filter_map(|id| state.nodes.get(id)).map(|node| node.name.clone()).collect()
-        }));
+        backend.read(|state| {
+            let tolerance = tolerance(state, &local, leader);
+            let name = |id: &NodeId| state.nodes.get(id).map(|node| node.name.clone());
+            json.needed_voters = Some(tolerance.needed_voters().iter().filter_map(name).collect());
+            let risk = |id: &NodeId| Some((name(id)?, shutdown_risk(state, &tolerance, *id)?));
+            json.shutdown_risks = Some(state.nodes.keys().filter_map(risk).collect());
+        });
     }
     json
 }
@@ -385,6 +389,7 @@ fn warnings(
 ) -> Vec<String> {
     let mut all: Vec<String> = KeepRunning::of(state).warning().into_iter().collect();
     all.extend(standalone_warning(state));
+    all.extend(state.ca_rotation_progress().map(|progress| format!("the CA is being replaced ({progress})")));
     let peer = state.peer_of(local.node);
     all.extend(match peer {
         Some(peer) => pair_status::warnings(state, raft, local, facts, peer),

@@ -67,6 +67,9 @@ pub(crate) struct StatusJson {
     /// The voters whose shutdown would cost a quorum; absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub needed_voters: Option<Vec<NodeName>>,
+    /// Why members cannot be shut down even when they own no package; absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shutdown_risks: Option<std::collections::BTreeMap<NodeName, String>>,
     /// In a stale status, the present state of this node's own packages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub live: Vec<LivePackage>,
@@ -75,6 +78,6 @@ pub(crate) struct StatusJson {
 impl From<Status> for StatusJson {
     fn from(status: Status) -> Self {
         let failover_off = status.cluster.as_ref().is_some_and(ClusterStatus::is_failover_off);
-        Self { status, failover_off, needed_voters: None, live: Vec::new() }
+        Self { status, failover_off, needed_voters: None, shutdown_risks: None, live: Vec::new() }
     }
 }

@@ -19,10 +19,12 @@ pub(crate) enum WarningKind {
     NoLeader,
     AddressConflict,
     SplitBrain,
+    InvalidConfiguration,
+    ManualTakeover,
 }
 
 impl WarningKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::FailoverOff,
         Self::VotersDown,
         Self::NoTolerance,
@@ -32,6 +34,8 @@ impl WarningKind {
         Self::NoLeader,
         Self::AddressConflict,
         Self::SplitBrain,
+        Self::InvalidConfiguration,
+        Self::ManualTakeover,
     ];
 
     const fn phrase(self) -> &'static str {
@@ -45,6 +49,8 @@ impl WarningKind {
             Self::NoLeader => "no leader is",
             Self::AddressConflict => "address conflict",
             Self::SplitBrain => "split-brain:",
+            Self::InvalidConfiguration => "is not a valid configuration",
+            Self::ManualTakeover => "automatic fencing is off",
         }
     }
 

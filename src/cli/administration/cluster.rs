@@ -11,6 +11,7 @@ use super::kv::cluster_backup::{self, ClusterBackup, ClusterRestore};
 use super::leave::{self, ClusterLeave};
 use super::operators;
 use super::two_node::{TwoNodeArgs, two_node};
+use crate::api::types::credentials::KEPT_SECRETS;
 use crate::api::types::{
     Changed, ClusterStatus, DatagramKeys, InitRequest, IssuedToken, JoinRequest, Joined, NodeStatus, Progress,
     RemoveRequest, Status,
@@ -18,7 +19,7 @@ use crate::api::types::{
 use crate::cli::client::Client;
 use crate::cli::everyday::status::{outside, warnings};
 use crate::cli::exit::Failed;
-use crate::cli::print::{Out, when};
+use crate::cli::print::{Out, is_verbose, when};
 use crate::cli::profile::ProfileArg;
 use crate::engine::standalone::{Confirmation, Former, Standalone};
 use crate::engine::state::Watchdog;
@@ -128,7 +129,7 @@ pub async fn cluster(client: &Client, out: &Out, verb: &ClusterArgs) -> Result<(
         ClusterArgs::Secret(secret) => introduction::secret(client, out, secret),
         ClusterArgs::Remove(remove) => remove_node(client, out, remove).await,
         ClusterArgs::Leave(leave) => leave::leave(client, out, leave).await,
-        ClusterArgs::Client(client_of) => operators::issue(client, out, client_of).await,
+        ClusterArgs::Client(client_of) => operators::issue(client, out, client_of, &Default::default()).await,
         ClusterArgs::Role(client_of) => operators::permit(client, out, client_of).await,
         ClusterArgs::Clients => operators::list(client, out).await,
         ClusterArgs::Revoke(revoke) => operators::revoke(client, out, revoke).await,
@@ -186,12 +187,15 @@ async fn join_cluster(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<
     };
     let request = JoinRequest { token, witness: verb.witness };
     let joined: Joined = client.call("POST", "/v1/cluster/join", &request).await?;
-    out.progress(&format!("admitted as node {} of cluster {}", joined.node, joined.cluster));
+    if is_verbose() {
+        out.progress(&format!("admitted as node {} of cluster {}", joined.node, joined.cluster));
+    }
     if !verb.no_wait {
-        wait_for_vote_of(client, out, None).await?;
+        wait_for_vote_of(client, &out.brief(), None).await?;
     }
     out.say(if verb.witness { "this node has joined as a witness" } else { "this node has joined" });
     warn_if_not_redundant(client, out).await;
+    out.progress("next: `pkgctl cluster token` admits another node, and `pkgctl new` writes a package file");
     out.value(&joined);
     Ok(())
 }
@@ -274,8 +278,12 @@ pub(super) async fn remove_node(client: &Client, out: &Out, verb: &ClusterRemove
     Ok(())
 }
 
-/// Warns that the removed node could rejoin with the shared secret, if the cluster uses one.
+/// Warns of the removed node's store, and that the node could rejoin with the shared secret, if the cluster uses one.
 fn warn_about_secret(client: &Client, out: &Out, name: &NodeName, is_witness: bool) {
+    out.warn(&format!(
+        "{name} keeps its store, and with it {KEPT_SECRETS}. Run `pkgctl cluster erase` on {name}; if its disk is lost, \
+         run `pkgctl cluster rotate-ca` on a member"
+    ));
     // Only a node can tell whether there is a secret. An unreadable file must not fail the removal.
     let shared = client.is_on_this_node().then(|| matches!(introduction::read(&client.places), Ok(Some(_))));
     if shared != Some(false) {
@@ -320,12 +328,15 @@ async fn watch(
     evaluate: impl Fn(Option<&Status>) -> WaitStep,
 ) -> Result<(), Failed> {
     let mut seen = 0;
+    let mut printed = shown.take();
+    shown.set(printed.clone());
     loop {
         let status: Option<Status> = client.get_if_any("/v1/status").await?;
         let (step, over) = evaluate(status.as_ref());
         if let Some(step) = step {
-            if step != shown.take() {
+            if step != printed && out.shows_steps() {
                 out.progress(&format!("  {step}"));
+                printed.clone_from(&step);
             }
             shown.set(step);
         }

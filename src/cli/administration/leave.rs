@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::kv::save;
 use super::standalone::{CLUSTER, typed, wait_for_status};
 use crate::api::types::Status;
+use crate::api::types::credentials::KEPT_SECRETS;
 use crate::api::types::raft::{LeavePlan, LeaveRequest, Left};
 use crate::cli::client::Client;
 use crate::cli::confirm::Typed;
@@ -77,6 +78,7 @@ pub async fn leave(client: &Client, out: &Out, verb: &ClusterLeave) -> Result<()
     }
     out.say(&format!("{} has left cluster {}, and nothing runs on it", plan.node, plan.cluster));
     out.say(&format!("the node's old cluster data will be kept in {} when the node joins another cluster", left.kept));
+    out.warn(&format!("that data includes {KEPT_SECRETS}; `pkgctl cluster erase` deletes it"));
     out.value(&serde_json::json!({
         "cluster": left.cluster, "node": left.node, "kept": left.kept, "exported": verb.export, "revision": upto,
         "alone_after": exported.as_ref().and_then(|exported| exported.alone_after),

@@ -8,6 +8,7 @@ use tokio::time::sleep;
 
 use super::cluster::{self, ClusterInit};
 use super::introduction::{addresses, explained, read, resolve};
+use crate::api::types::credentials::CaRotationStatus;
 use crate::api::types::{ClusterStatus, IssuedToken, Status};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
@@ -120,6 +121,11 @@ async fn admit(
         )));
     }
     let Some(secret) = read(&client.places)? else { return Err(by_hand(client, name)) };
+    // An agent without this route has never rotated its CA.
+    let rotation: Option<CaRotationStatus> = client.get_if_any(super::rotate_ca::PATH).await?;
+    if rotation.is_some_and(|rotation| rotation.retired_secrets.contains(&secret.mark())) {
+        return Err(Failed::rejected(format!("{}; nothing was changed", SharedSecret::RETIRED)));
+    }
     let newcomer = invite_with_retries(client, out, name, addresses, &secret).await?;
     out.progress(&format!("{name} was admitted as node {}", newcomer.node));
     cluster::wait_for_vote_of(client, out, Some(newcomer.node)).await?;

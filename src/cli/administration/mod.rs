@@ -1,6 +1,7 @@
 //! Cluster administration: `cluster`, `node`, `replica`, `fence`, `raft` and `kv`.
 
 pub(super) mod cluster;
+pub(super) mod erase;
 pub(super) mod fence;
 pub mod introduction;
 pub mod kv;
@@ -9,7 +10,10 @@ pub(super) mod members;
 pub(super) mod node;
 pub(super) mod operators;
 pub(super) mod raft;
+mod reboot;
 pub mod replica;
+pub(super) mod rotate_ca;
 pub(super) mod standalone;
+pub(super) mod tokens;
 pub(crate) mod two_node;
 mod unit_jobs;

@@ -10,6 +10,7 @@ use clap::{Parser, Subcommand};
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
+use super::reboot;
 use super::two_node::release_vote;
 use super::unit_jobs::is_node_stopping;
 use crate::api::routes::{Leaving, TermRequest, WithEffects};
@@ -125,7 +126,7 @@ pub async fn node(client: &Client, out: &Out, verb: &NodeArgs) -> Result<(), Fai
     let (leave, force) = match verb {
         NodeArgs::Evacuate(Evacuate { leave, force }) => (leave, *force),
         NodeArgs::Leave(leave) => (leave, false),
-        NodeArgs::Drain(verb) => return drain(client, out, verb).await,
+        NodeArgs::Drain(verb) => return drain(client, out, verb, false).await,
         NodeArgs::Undrain { node } => {
             let changed: Changed =
                 client.call("POST", &format!("/v1/nodes/{node}/undrain"), &serde_json::json!({})).await?;
@@ -235,8 +236,11 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
 }
 
 /// Drains a node, and waits for the packages that can move.
-async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
+pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain, reboot_safe: bool) -> Result<(), Failed> {
     let node = &verb.node;
+    if reboot_safe && let (_, Some(why)) = reboot::assess(client, node).await? {
+        return Err(Failed::rejected(format!("{why}; nothing was changed")));
+    }
     let query = if verb.force { "?force=true" } else { "" };
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };
     // On a node that is already drained, a move can begin before the request is recorded.
@@ -260,9 +264,14 @@ async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
         (Ok(()), true) => "is drained",
     };
     out.say(&format!("{node} {state}: it accepts no packages {until}"));
-    if result.is_ok() && leaving.is_empty() {
-        started.warnings.extend(advise_on_shutdown(client, out, node).await);
-    }
+    let result = match result {
+        Ok(()) if reboot_safe => reboot::verify_safe(&client.after_change(), out, node).await,
+        Ok(()) if leaving.is_empty() => {
+            started.warnings.extend(advise_on_shutdown(client, out, node).await);
+            Ok(())
+        }
+        result => result,
+    };
     effects::conclude(out, result, &forced.added_to(&started))
 }
 

@@ -1,12 +1,14 @@
 //! `pkgctl cluster client|role|clients|revoke`: certificates and roles for remote users.
 
 use std::fs::{self, DirBuilder};
+use std::num::NonZeroU32;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use clap::Parser;
 
-use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
+use crate::api::types::credentials::{CertificateIssued, Revoked, UserView};
+use crate::api::types::{Changed, ClientIssued, ClientRequest};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::new_file;
@@ -35,6 +37,23 @@ pub struct ClusterClient {
     pub packages: Vec<PackageName>,
 }
 
+/// The options of `pkgctl cluster client` that [`ClusterClient`] cannot hold.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+pub(in crate::cli) struct CertificateOptions {
+    /// Let the certificate expire after this time, such as 12h or 90d [default: never]
+    #[arg(long, value_name = "TIME", value_parser = validity)]
+    valid_for: Option<NonZeroU32>,
+    /// Invalidate the user's earlier keys and join tokens, for example after a laptop was lost
+    #[arg(long)]
+    replace: bool,
+}
+
+/// In seconds.
+fn validity(text: &str) -> Result<NonZeroU32, String> {
+    let seconds = humantime::parse_duration(text.trim()).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
+    seconds.and_then(NonZeroU32::new).ok_or_else(|| "expected a duration from 1s to 100y, such as 90d".to_owned())
+}
+
 /// `pkgctl cluster role`.
 #[derive(Debug, Parser)]
 pub struct ClusterRole {
@@ -55,7 +74,12 @@ pub struct ClusterRevoke {
 }
 
 /// `pkgctl cluster client NAME`. The private key is generated locally and never sent.
-pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(), Failed> {
+pub(in crate::cli) async fn issue(
+    client: &Client,
+    out: &Out,
+    verb: &ClusterClient,
+    options: &CertificateOptions,
+) -> Result<(), Failed> {
     let name = &verb.name;
     let dir = verb.out.clone().unwrap_or_else(|| PathBuf::from(format!("pkgctl-{name}")));
     let fail = |what: &str, e: std::io::Error| Failed::usage(format!("cannot {what} {}: {e}", dir.display()));
@@ -74,7 +98,14 @@ pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(
         None => "has this user's role; for a new user, that is the equivalent of root access on every node",
     };
     let request = ClientRequest { request: key.request(), grant };
-    let issued: ClientIssued = client.call("PUT", &format!("/v1/cluster/clients/{name}"), &request).await?;
+    let valid = options.valid_for.map(|seconds| format!("&valid_s={seconds}")).unwrap_or_default();
+    let path = format!("/v1/cluster/clients/{name}?replace={}{valid}", options.replace);
+    let CertificateIssued { issued, expires, replaced } = client.call("PUT", &path, &request).await?;
+    if (expires.is_some(), replaced) != (options.valid_for.is_some(), options.replace) {
+        let text = "this agent is too old for --valid-for and --replace, so the certificate was discarded and earlier keys \
+                    remain valid; upgrade the agent";
+        return Err(Failed::outcome(text.to_owned()));
+    }
     let checked = Credentials::parse(&issued.certificate, &key.pem(), &issued.authority);
     checked.map_err(|e| Failed::outcome(format!("the issued certificate is invalid: {e}")))?;
     let contents = [configuration(name, &issued), issued.certificate.clone(), key.pem(), issued.authority.clone()];
@@ -84,11 +115,17 @@ pub async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(
     let place = fs::canonicalize(&dir).unwrap_or(dir);
     let place = place.display();
     out.say(&format!("issued a certificate for remote user {name}; the certificate and its key are in {place}"));
+    if expires.is_some() {
+        out.say(&format!("it expires at {}", when(expires)));
+    }
+    if replaced {
+        out.say("the user's earlier keys and unused join tokens are now refused");
+    }
     out.progress(&format!(
         "copy the directory over a secure channel to ~/.config/pkgctl on the user's machine (anyone with the key \
          {can}), or test it here: pkgctl --client {place}/client.toml status"
     ));
-    out.value(&serde_json::json!({"name": name, "directory": place.to_string(), "endpoints": issued.endpoints}));
+    out.value(&serde_json::json!({"name": name, "directory": place.to_string(), "endpoints": issued.endpoints, "expires": expires}));
     Ok(())
 }
 
@@ -126,13 +163,14 @@ fn configuration(name: &ClientName, issued: &ClientIssued) -> String {
 
 /// `pkgctl cluster clients`.
 pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
-    let operators: Vec<ClientView> = client.get("/v1/cluster/clients").await?;
+    let operators: Vec<UserView> = client.get("/v1/cluster/clients").await?;
     out.value(&operators);
     if operators.is_empty() {
         out.say("no client certificates have been issued; create one with `pkgctl cluster client NAME`");
         return Ok(());
     }
-    let row = |view: &ClientView| {
+    let row = |UserView { client: view, expires, outdated }: &UserView| {
+        let expires = if *outdated { "old CA".to_owned() } else { when(*expires) };
         let revoked = view.operator.revoked.map_or_else(|| "-".to_owned(), |at| when(Some(at)));
         let Grant { role, packages } = &view.operator.grant;
         let named = if packages.is_empty() {
@@ -140,9 +178,15 @@ pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
         } else {
             format!(" of {}", packages.iter().map(PackageName::as_str).collect::<Vec<_>>().join(", "))
         };
-        vec![view.name.to_string(), when(Some(view.operator.since)), revoked, format!("{}{named}", role.word())]
+        vec![
+            view.name.to_string(),
+            when(Some(view.operator.since)),
+            revoked,
+            format!("{}{named}", role.word()),
+            expires,
+        ]
     };
-    out.table(&["USER", "SINCE", "REVOKED", "ROLE"], &operators.iter().map(row).collect::<Vec<_>>());
+    out.table(&["USER", "SINCE", "REVOKED", "ROLE", "EXPIRES"], &operators.iter().map(row).collect::<Vec<_>>());
     Ok(())
 }
 
@@ -150,13 +194,20 @@ pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
 pub async fn revoke(client: &Client, out: &Out, verb: &ClusterRevoke) -> Result<(), Failed> {
     let name = &verb.name;
     let empty = serde_json::json!({});
-    let changed: Changed = client.call("DELETE", &format!("/v1/cluster/clients/{name}"), &empty).await?;
-    match changed.reply {
+    let revoked: Revoked = client.call("DELETE", &format!("/v1/cluster/clients/{name}"), &empty).await?;
+    match revoked.changed.reply {
         Reply::Already => out.say(&format!("remote user {name} is already revoked")),
         _ => out.say(&format!(
             "remote user {name} is revoked: its certificates are now rejected, and the name cannot be reused"
         )),
     }
-    out.value(&changed);
+    if revoked.tokens_cancelled {
+        out.say("any unused join tokens that the user created are cancelled");
+    } else {
+        out.warn(
+            "join tokens that the user created stay valid for up to an hour, because not all members are upgraded",
+        );
+    }
+    out.value(&revoked);
     Ok(())
 }

@@ -141,7 +141,7 @@ fn show(out: &Out, plan: &StandalonePlan) {
 
 /// Values for the `of` argument of [`typed`].
 pub const CLUSTER: &str = "cluster";
-const NODE: &str = "node";
+pub(super) const NODE: &str = "node";
 
 /// Requires the user to confirm by entering `name`, with `--yes-i-know` or at a prompt. `of` is the kind of object that
 /// it names.

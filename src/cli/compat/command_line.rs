@@ -30,7 +30,7 @@ pub fn parse_or_run(words: impl IntoIterator<Item = OsString>) -> Result<Args, E
 /// Whether [`Args`] can represent the command as it was typed.
 fn fits_args(command: &Command) -> bool {
     match command {
-        Command::New(_) => false,
+        Command::New(_) | Command::Extension(_) => false,
         Command::Init { target, .. } => target.name().is_some(),
         Command::Check { target, offline } => !offline && target.name().is_some(),
         Command::Import { verbose, .. } => !verbose,
@@ -64,7 +64,10 @@ fn to_args(line: CommandLine) -> Result<Args, Failed> {
         // Programs match on the variant that `show` had before it gained `--stale`.
         Command::Other(VerbArgs::ShowWithOptions(options)) if !options.freshness.stale => VerbArgs::Show(options.show),
         Command::Other(verb) => verb,
-        Command::New(_) | Command::Check { offline: true, .. } | Command::Import { verbose: true, .. } => {
+        Command::New(_)
+        | Command::Extension(_)
+        | Command::Check { offline: true, .. }
+        | Command::Import { verbose: true, .. } => {
             return Err(does_not_fit());
         }
     };

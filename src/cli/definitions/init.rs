@@ -70,7 +70,13 @@ pub async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed>
 
 /// [`init`]; `force` skips the preflight of an update.
 pub(in crate::cli) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bool) -> Result<(), Failed> {
-    let Loaded { shown, text, mut definition, .. } = load(client, &verb.package, verb.file.as_deref()).await?;
+    let loaded = load(client, &verb.package, verb.file.as_deref()).await?;
+    store(client, out, verb, force, loaded).await
+}
+
+/// [`init_with`] for a definition from any source.
+pub(super) async fn store(client: &Client, out: &Out, verb: &Init, force: bool, loaded: Loaded) -> Result<(), Failed> {
+    let Loaded { shown, text, mut definition, .. } = loaded;
     for warning in &paste_warnings(&definition) {
         out.warn(warning);
     }

@@ -7,4 +7,5 @@ pub mod import;
 pub(super) mod init;
 pub(super) mod new;
 pub(super) mod offline;
+pub(super) mod revisions;
 pub(super) mod show;

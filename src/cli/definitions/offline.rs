@@ -9,7 +9,7 @@ use super::apply::files::list;
 use super::init::{paste_warnings, read};
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, count};
-use crate::config::FILE_LIMIT;
+use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT};
 use crate::package::{PackageName, Problem, parse};
 
 /// The result for one file.
@@ -45,6 +45,26 @@ pub(in crate::cli) fn check(out: &Out, paths: &[PathBuf]) -> Result<(), Failed> 
     }
     out.progress("the nodes were not checked; `pkgctl check FILE` does that");
     out.value(&found);
+    Ok(())
+}
+
+/// `pkgctl check --config FILE`.
+pub(in crate::cli) fn check_configuration(out: &Out, path: &Path) -> Result<(), Failed> {
+    let file = path.display().to_string();
+    let text = read(path, FILE_LIMIT).map_err(|error| Failed::usage(format!("cannot read {file}: {error}")))?;
+    let config = Config::parse(&file, &text).map_err(|problems| {
+        let found = json!({"file": file, "valid": false, "problems": problems.problems});
+        Failed::usage(problems.to_string()).with_found(&found)
+    })?;
+    if config.listen.is_none() {
+        let found = json!({"file": file, "valid": false, "problems": []});
+        let text = format!(
+            "{file} has no `listen` address; add `listen = \"ADDRESS:{PORT_DEFAULT}\"` with the node's own address"
+        );
+        return Err(Failed::usage(text).with_found(&found));
+    }
+    out.say(&format!("{file}: the configuration is valid"));
+    out.value(&json!({"file": file, "valid": true, "problems": []}));
     Ok(())
 }
 

@@ -9,10 +9,11 @@ use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, word};
+use crate::engine::LogIndex;
 use crate::engine::operator::Role;
 use crate::engine::output::is_display_control;
 use crate::engine::view::PackageView;
-use crate::package::{PackageName, to_toml};
+use crate::package::{Package, PackageName, to_toml};
 
 /// `pkgctl show`.
 #[derive(Debug, Parser)]
@@ -59,11 +60,18 @@ impl Freshness {
 pub(in crate::cli) async fn show(client: &Client, out: &Out, verb: &Show, freshness: Freshness) -> Result<(), Failed> {
     let request = async |query: &str| client.get(&format!("/v1/packages/{}{query}", verb.package)).await;
     let stored: PackageDetail = freshness.read(out, request).await?;
-    let toml = to_toml(&stored.definition);
-    let masked = !is_admin(client).await?;
+    print_definition(out, stored.view.revision, &stored.definition, !is_admin(client).await?)
+}
+
+pub(super) fn print_definition(
+    out: &Out,
+    revision: LogIndex,
+    definition: &Package,
+    masked: bool,
+) -> Result<(), Failed> {
+    let toml = to_toml(definition);
     if out.is_json() {
-        let revision = stored.view.revision;
-        out.value(&json!({"revision": revision, "definition": stored.definition, "toml": toml, "masked": masked}));
+        out.value(&json!({"revision": revision, "definition": definition, "toml": toml, "masked": masked}));
         return Ok(());
     }
     if masked {

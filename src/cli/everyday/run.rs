@@ -45,7 +45,8 @@ pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Faile
         out.value(&changed);
         return Ok(());
     }
-    let view = follow(client, out, package, started).await?;
+    let view = follow(client, &out.brief(), package, started).await?;
+    out.progress(&format!("next: `pkgctl status {package}` shows its resources and standbys"));
     out.value(&view);
     Ok(())
 }

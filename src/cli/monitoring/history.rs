@@ -1,4 +1,4 @@
-//! `pkgctl history`: lists incidents, or shows the timeline of one.
+//! `pkgctl history`: lists incidents or users' changes, or shows the timeline of one incident.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
 use crate::engine::WallMillis;
+use crate::engine::event::Event;
 use crate::engine::incident::{Incident, IncidentKind, IncidentPhase};
 use crate::package::{Millis, PackageName};
 
@@ -22,7 +23,8 @@ pub const EXAMPLES: &str = "\
 Examples:
   pkgctl history                  list the incidents of the last week
   pkgctl history web --since 2d   list only those of package web
-  pkgctl history 4711             show the timeline of incident 4711";
+  pkgctl history 4711             show the timeline of incident 4711
+  pkgctl history --changes        list the changes that users have made";
 
 /// `pkgctl history`.
 #[derive(Debug, Parser)]
@@ -82,6 +84,32 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
         }
         _ => list(out, &incidents),
     }
+    Ok(())
+}
+
+/// `pkgctl history --changes`: prints the changes that users have made.
+pub(in crate::cli) async fn changes(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
+    let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
+    let of = match &verb.of {
+        None => String::new(),
+        Some(HistorySubject::Package(package)) => format!("&package={package}"),
+        Some(HistorySubject::Incident(number)) => format!("&package={number}"),
+    };
+    let events: Vec<Event> = client.get(&format!("/v1/audit?last_ms={last}{of}")).await?;
+    out.value(&events);
+    if events.is_empty() {
+        let time = humantime::format_duration(Duration::from_secs(verb.since.as_secs()));
+        out.say(&format!("this node has recorded no changes in the last {time}"));
+        return Ok(());
+    }
+    let row = |event: &Event| {
+        let package = event.package.as_ref().map(ToString::to_string);
+        let subject =
+            package.or_else(|| event.node.as_ref().map(ToString::to_string)).unwrap_or_else(|| "-".to_owned());
+        let details = event.why.to_string().replace('\n', " ");
+        vec![event.index.to_string(), when(Some(event.wall)), event.by.clone(), event.what.clone(), subject, details]
+    };
+    out.table(&["INDEX", "WHEN", "USER", "CHANGE", "SUBJECT", "DETAILS"], &events.iter().map(row).collect::<Vec<_>>());
     Ok(())
 }
 

@@ -4,5 +4,6 @@ mod abandoned;
 pub(super) mod doctor;
 pub(super) mod history;
 pub(super) mod plan;
+pub(super) mod plugin;
 pub(super) mod top;
 pub(super) mod ui;

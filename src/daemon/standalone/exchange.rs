@@ -23,7 +23,7 @@ use crate::raft::{Identity, LogEnd, create_standalone, identity};
 /// Its presence commits the switch to the new store.
 const MARKER_FILE: &str = "standalone.json";
 /// The staging directory for the new store.
-const NEW_DIR: &str = "standalone.new";
+pub(in crate::daemon) const NEW_DIR: &str = "standalone.new";
 /// Swapped in this order. `node.json` is last, so that it names the new cluster only once the store is in place.
 const PARTS: [&str; 3] = [IDENTITY_DIR, STORE_DIR, IDENTITY_FILE];
 

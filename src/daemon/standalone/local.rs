@@ -48,6 +48,8 @@ pub(crate) enum RestartReason {
     Timing(Timing),
     /// A takeover in two-node mode has stopped Raft.
     Takeover,
+    /// The CA rotation has replaced this node's identity files.
+    Identity,
 }
 
 /// The backend of the routes that exist only on the local socket.

@@ -6,5 +6,6 @@
 mod exchange;
 mod local;
 
+pub(super) use exchange::NEW_DIR;
 pub(super) use exchange::{discard, finish};
 pub(super) use local::{Local, RestartReason};

@@ -37,6 +37,7 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
     if digest.len() != DIGEST_CHARS || !digest.bytes().all(|b| b.is_ascii_hexdigit()) {
         return Err(Rejected::Invalid(format!("a join token digest must be {DIGEST_CHARS} hexadecimal characters")));
     }
+    super::credentials::check_no_rotation(step.state)?;
     let wall = step.wall;
     let fresh = |until: &WallMillis| *until >= wall;
     if step.state.tokens_unexpired(wall) >= JOIN_TOKENS_MAX && !step.state.join_tokens.contains_key(digest) {
@@ -52,7 +53,7 @@ pub(super) fn issue_token(step: &mut Step, digest: &str, expires: WallMillis) ->
 /// Adds a member. A repeated request returns the same id although its token is used up. The founder is excluded from
 /// that lookup because it never sent a request.
 pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: Nonce) -> Result<Reply, Rejected> {
-    let mut joined = step.state.nodes.iter().filter(|(id, _)| **id != FOUNDER);
+    let mut joined = step.state.nodes.iter().filter(|(id, _)| **id != FOUNDER && step.state.may_repeat_join(**id));
     if let Some((id, _)) = joined.find(|(_, n)| n.request == request && n.name == node.name) {
         return Ok(Reply::Node(*id));
     }

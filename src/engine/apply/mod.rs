@@ -10,6 +10,7 @@ mod cluster;
 mod containment;
 mod contradiction;
 mod copy_history;
+mod credentials;
 mod everywhere;
 mod expire;
 mod fence;
@@ -86,6 +87,7 @@ pub fn apply_under(rules: &Rules, state: &mut State, index: LogIndex, entry: &En
     match dispatch(&mut step, &entry.command) {
         Ok(reply) => {
             rollout::settle(&mut step);
+            credentials::settle(&mut step);
             step.applied(reply)
         }
         Err(rejected) => Applied::rejected(rejected),
@@ -181,6 +183,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::SetTwoNode { on, fence_delay } => two_node::set(step, *on, *fence_delay),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),
+        Command::ChangeCredentials(change) => credentials::change(step, change),
         Command::RotateKey => keys::rotate(step),
         Command::AddKey { id, key } => keys::add(step, *id, key),
         Command::HaveKeys { node, nonce, at } => keys::confirm(step, *node, *nonce, *at),

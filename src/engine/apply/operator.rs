@@ -66,5 +66,6 @@ pub(super) fn revoke(step: &mut Step, name: &ClientName) -> Result<Reply, Reject
     }
     operator.revoked = Some(wall);
     step.record(NewEvent::new("revoked", wording::operator_revoked(step.state.level, name, step.by)));
+    super::credentials::end_tokens_of(step, name, &format!("remote user {name} was revoked"));
     Ok(Reply::Done)
 }

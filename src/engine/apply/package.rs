@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contradiction::contradictions;
-use super::step::{NewEvent, Step, listed};
+use super::step::{NewEvent, Step, clip, listed};
 use crate::engine::command::{PACKAGES_MAX, StopScope};
 use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
@@ -38,6 +38,7 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
 pub(super) fn store(step: &mut Step, definition: &Package) {
     let name = &definition.name;
     let before = step.state.packages.get(name).map(|entry| entry.revision);
+    keep_revision(step, name);
     remember_unenforced(step, definition);
     super::containment::redefine(step.state, definition);
     super::replication::redefine(step.state, definition);
@@ -75,6 +76,13 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
         }
     }
     step.record(NewEvent::new("defined", why).package(name));
+}
+
+/// Keeps the definition that this entry replaces or deletes.
+fn keep_revision(step: &mut Step, package: &PackageName) {
+    if let Some(entry) = step.state.packages.get(package).filter(|_| step.state.level >= Level::FIFTH) {
+        step.state.revisions.keep(entry, step.wall, clip(step.by));
+    }
 }
 
 /// Records that the current ownership ran unenforced resources. A partitioned owner keeps using the old definition,
@@ -214,6 +222,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     if let Some(why) = step.state.unconfirmed_stops(package).first() {
         return Err(Rejected::Invalid(format!("cannot delete package '{package}': {why}")));
     }
+    keep_revision(step, package);
     step.state.packages.remove(package);
     step.state.owed_stops.remove(package);
     step.state.evidence.remove(package);

@@ -164,6 +164,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Command::DropKeys { keep } => write!(f, "drop all datagram keys but {keep}"),
         other @ (Command::CreateCluster { .. }
         | Command::IssueToken { .. }
+        | Command::ChangeCredentials(_)
         | Command::AddNode { .. }
         | Command::RemoveNode { .. }
         | Command::KeepNode { .. }

@@ -109,6 +109,19 @@ pub struct CopyId(pub u64);
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Password(pub String);
 
+impl Password {
+    const STABLE_CHARS: usize = 16;
+
+    /// The part that a renewal keeps. A stopped copy recognizes its cluster by the password that it has on its disk.
+    pub(crate) fn stable_part(&self) -> &str {
+        self.0.get(..Self::STABLE_CHARS).unwrap_or(&self.0)
+    }
+
+    pub(crate) fn renewed(&self, random: &Self) -> Self {
+        Self(format!("{}{}", self.stable_part(), random.0))
+    }
+}
+
 impl From<DatagramKey> for Password {
     fn from(random: DatagramKey) -> Self {
         Self(hex::encode(random.0))
@@ -208,6 +221,11 @@ impl<'s> Group<'s> {
 
     pub(crate) fn in_sync(self) -> impl Iterator<Item = NodeId> + use<'s> {
         self.members().filter(move |node| self.copy(*node).state == SyncState::InSync)
+    }
+
+    /// Whether `min_copies` would make commits wait if these nodes were down.
+    pub(crate) fn lacks_copies_without(self, absent: &std::collections::BTreeSet<NodeId>) -> bool {
+        self.min_copies >= 2 && self.in_sync().filter(|node| !absent.contains(node)).count() < self.min_copies as usize
     }
 
     pub(crate) fn content(self, node: NodeId) -> Content {

@@ -25,6 +25,7 @@ mod records;
 mod table;
 mod writes;
 
+pub(crate) use self::records::OWED_FILE;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -17,7 +17,7 @@ use crate::resource::inspector::Instances;
 use crate::resource::instance::Instance;
 
 const FILE: &str = "instances.json";
-const OWED_FILE: &str = "owed-stops.json";
+pub(crate) const OWED_FILE: &str = "owed-stops.json";
 /// A save costs time for every instance, and every start requests one. A pause after each save lets the starts of a
 /// failover share the next one.
 const PAUSE_PER_INSTANCE: Duration = Duration::from_micros(200);

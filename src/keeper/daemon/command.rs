@@ -10,7 +10,6 @@ use clap::Parser;
 use clap::error::ErrorKind as ClapErrorKind;
 use tracing_subscriber::EnvFilter;
 
-use super::log::Lines;
 use super::start::block_signals;
 use super::upgrade::FORMAT;
 use super::{Options, WatchdogOptions, run};
@@ -64,14 +63,15 @@ impl Arguments {
         let places = Places::under(self.root.as_deref());
         // The systemd unit names the default file, which is optional. A failed in-place upgrade would stop all resources.
         let is_optional = self.config == Some(places.config_file()) || self.resume.is_some();
-        let config = match &self.config {
-            Some(path) => match bounded::read_text(path, FILE_LIMIT) {
-                Ok(text) => Config::parse(&path.display().to_string(), &text).map_err(|bad| bad.to_string())?,
-                Err(why) if why.kind() == ErrorKind::NotFound && is_optional => Config::default(),
-                Err(why) => return Err(format!("cannot read {}: {why}", path.display())),
-            },
-            None => Config::default(),
+        let read = |path: &PathBuf| match bounded::read_text(path, FILE_LIMIT) {
+            Ok(text) => Config::parse(&path.display().to_string(), &text).map_err(|bad| bad.to_string()),
+            Err(why) if why.kind() == ErrorKind::NotFound && is_optional => Ok(Config::default()),
+            Err(why) => Err(format!("cannot read {}: {why}", path.display())),
         };
+        let config = match self.config.as_ref().map_or_else(|| Ok(Config::default()), read) {
+            Err(_) if self.resume.is_some() && places.last_valid_config().exists() => read(&places.last_valid_config()),
+            config => config,
+        }?;
         let timeout = self.watchdog_timeout.or(config.watchdog_timeout);
         let watchdog = self.watchdog.or(config.watchdog).map(|path| WatchdogOptions { path, timeout });
         let options = Options {
@@ -126,10 +126,7 @@ pub fn main(arguments: &[OsString]) -> ExitCode {
 /// Runs a keeper until it is stopped. `log` is the minimum severity to log.
 pub fn serve(options: &Options, log: &str) -> ExitCode {
     let blocked = block_signals();
-    if let Ok(lines) = Lines::start(std::io::stderr()) {
-        let filter = EnvFilter::try_new(log).unwrap_or_else(|_| EnvFilter::new("info"));
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(lines).with_ansi(false).with_target(false).init();
-    }
+    super::log::install(EnvFilter::try_new(log).unwrap_or_else(|_| EnvFilter::new("info")), false);
     match blocked.and_then(|()| run(options)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {

@@ -1,4 +1,4 @@
-//! Writes the keeper's log from a separate thread, so that a stalled reader cannot block the keeper. Lines that do not
+//! Writes a daemon's log from a separate thread, so that a stalled reader cannot block the daemon. Lines that do not
 //! fit in the queue are dropped and counted.
 
 use std::io::{self, Write};
@@ -8,13 +8,34 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+
+use super::journal::{self, Journal};
 
 /// Capacity of the queue.
 const LINES_MAX: usize = 1024;
 
 /// A line, and an optional channel to notify once it is written.
 type Queued = (Vec<u8>, Option<SyncSender<()>>);
+
+/// Logs to the journal if standard error is connected to it, and otherwise to standard error. Returns the queue, unless no thread
+/// could be started. `with_target` adds the module's name to lines on standard error.
+pub(crate) fn install(filter: EnvFilter, with_target: bool) -> Option<Lines> {
+    let logger = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    // Only the first logger of a process takes effect.
+    if let Some(lines) = Journal::of_stderr().and_then(|journal| Lines::start_with(journal, journal::warning).ok()) {
+        let _ = logger.event_format(journal::Format).with_writer(lines.clone()).try_init();
+        return Some(lines);
+    }
+    let logger = logger.with_target(with_target);
+    let lines = Lines::start(io::stderr()).ok();
+    let _ = match &lines {
+        Some(lines) => logger.with_writer(lines.clone()).try_init(),
+        None => logger.with_writer(io::stderr).try_init(),
+    };
+    lines
+}
 
 /// A non-blocking log writer.
 #[derive(Clone, Debug)]
@@ -29,10 +50,15 @@ impl Lines {
     /// # Errors
     /// No thread can be started.
     pub fn start(sink: impl Write + Send + 'static) -> io::Result<Self> {
+        Self::start_with(sink, |warning| format!("{warning}\n"))
+    }
+
+    /// `format` turns the warning about lost lines into a line for `sink`.
+    fn start_with(sink: impl Write + Send + 'static, format: fn(&str) -> String) -> io::Result<Self> {
         let (queue, lines) = sync_channel(LINES_MAX);
         let dropped = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&dropped);
-        thread::Builder::new().name("pkgctl-log".into()).spawn(move || write_all(sink, &lines, &counted))?;
+        thread::Builder::new().name("pkgctl-log".into()).spawn(move || write_all(sink, &lines, &counted, format))?;
         Ok(Self { queue, dropped })
     }
 
@@ -45,12 +71,13 @@ impl Lines {
     }
 }
 
-fn write_all(mut sink: impl Write, lines: &Receiver<Queued>, dropped: &AtomicU64) {
+fn write_all(mut sink: impl Write, lines: &Receiver<Queued>, dropped: &AtomicU64, format: fn(&str) -> String) {
     while let Ok((line, written)) = lines.recv() {
         let lost = dropped.swap(0, Ordering::Relaxed);
         // Write errors cannot be reported anywhere.
         if lost > 0 {
-            let _ = writeln!(sink, "{lost} lines were lost because the log reader was too slow");
+            let _ = sink
+                .write_all(format(&format!("{lost} lines were lost because the log reader was too slow")).as_bytes());
         }
         let _ = sink.write_all(&line);
         let _ = sink.flush();

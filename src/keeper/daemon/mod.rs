@@ -25,6 +25,7 @@ mod dispatch;
 mod event_loop;
 mod inits;
 mod jobs;
+mod journal;
 mod leash_commands;
 mod leashes;
 mod links;

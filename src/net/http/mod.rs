@@ -13,6 +13,7 @@ use super::identity::Subject;
 pub use crate::net::compat::in_http::*;
 
 mod client;
+mod login;
 #[cfg(test)]
 pub(crate) mod mock;
 pub(super) mod outbound;
@@ -23,6 +24,7 @@ pub mod webhook;
 
 pub use client::{ANSWER_TIME_MAX, CONNECT_TIME_MAX, Call, Endpoint, HttpError, HttpResponse, Lines};
 pub use hyper::Method;
+pub(crate) use login::Login;
 pub use plain::serve_plain;
 pub use server::{serve_stream, serve_unix};
 pub use unix::{ApiSocket, GROUP, SocketError};

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::{ApiSocket, Caller};
+use super::{ApiSocket, Caller, Login};
 
 /// The timeout for a request's headers, including idle time before the request.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
@@ -26,10 +26,22 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves one connection until it ends.
 pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWrite + Unpin + Send, caller: Caller) {
+    serve_connection(router, stream, caller, None).await;
+}
+
+async fn serve_connection(
+    router: axum::Router,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+    caller: Caller,
+    login: Option<Login>,
+) {
     let who = caller.to_string();
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
+        if let Some(login) = login {
+            request.extensions_mut().insert(login);
+        }
         router.call(request)
     });
     let mut builder = http1::Builder::new();
@@ -51,10 +63,11 @@ pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     loop {
         tokio::select! {
             accepted = api_socket.listener().accept(), if open.len() < LOCAL_MAX => {
-                let peer = accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?.uid(), stream)));
+                let peer = accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?, stream)));
                 match peer {
-                    Ok((uid, stream)) => {
-                        open.spawn(serve_stream(router.clone(), stream, Caller::Local { uid }));
+                    Ok((peer, stream)) => {
+                        let login = peer.pid().and_then(Login::of).filter(|login| login.uid != peer.uid());
+                        open.spawn(serve_connection(router.clone(), stream, Caller::Local { uid: peer.uid() }, login));
                     }
                     Err(e) => {
                         tracing::warn!("cannot accept on the local socket: {e}; retrying");

@@ -2,7 +2,9 @@
 //!
 //! Certificates are valid from 1970 to 9999, because a node that boots with a clock that is years off must still rejoin
 //! its quorum. Instead, membership is checked against the replicated state on every connection, which also excludes
-//! removed nodes.
+//! removed nodes. Only a remote user's certificate can be given an expiry.
+
+use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -12,7 +14,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::{Bearer, ClientName, IdentityError, Subject};
-use crate::engine::{ClusterId, NodeId};
+use crate::engine::state::Cluster;
+use crate::engine::{ClusterId, NodeId, WallMillis};
 use crate::package::NodeName;
 
 /// The size limit of a certificate request. pkgctl's own have about 400 bytes.
@@ -62,6 +65,11 @@ impl Authority {
         Ok(Self { cluster, certificate: certificate_pem.into(), issuer })
     }
 
+    /// Loads the cluster's current CA.
+    pub(crate) fn of(cluster: &Cluster) -> Result<Self, IdentityError> {
+        Self::load(cluster.id, &cluster.ca_certificate, &cluster.ca_key)
+    }
+
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -83,7 +91,7 @@ impl Authority {
     /// [`IdentityError::Request`] if the request is malformed or its signature is invalid.
     pub fn sign(&self, csr_pem: &str, id: NodeId, name: &NodeName) -> Result<String, IdentityError> {
         let both = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.sign_as(csr_pem, Subject::Node(id), name.as_str(), both.to_vec())
+        self.sign_as(csr_pem, Subject::Node(id), params(name.as_str()), both.to_vec())
     }
 
     /// Issues a client-only certificate for an operator.
@@ -91,14 +99,29 @@ impl Authority {
     /// # Errors
     /// As for [`Self::sign`].
     pub fn sign_client(&self, csr_pem: &str, name: &ClientName) -> Result<String, IdentityError> {
-        self.sign_as(csr_pem, Subject::Client(name.clone()), name.as_str(), vec![ExtendedKeyUsagePurpose::ClientAuth])
+        self.sign_client_until(csr_pem, name, None)
+    }
+
+    /// Like [`Self::sign_client`], with an optional expiry.
+    pub(crate) fn sign_client_until(
+        &self,
+        csr_pem: &str,
+        name: &ClientName,
+        expires: Option<WallMillis>,
+    ) -> Result<String, IdentityError> {
+        let mut params = params(name.as_str());
+        if let Some(expires) = expires {
+            let longest = (params.not_after - params.not_before).unsigned_abs();
+            params.not_after = params.not_before + Duration::from_millis(expires.0).min(longest);
+        }
+        self.sign_as(csr_pem, Subject::Client(name.clone()), params, vec![ExtendedKeyUsagePurpose::ClientAuth])
     }
 
     fn sign_as(
         &self,
         csr_pem: &str,
         subject: Subject,
-        common_name: &str,
+        mut params: CertificateParams,
         usages: Vec<ExtendedKeyUsagePurpose>,
     ) -> Result<String, IdentityError> {
         let bad = |why: String| IdentityError::Request { why };
@@ -110,7 +133,6 @@ impl Authority {
             return Err(bad("its key is not an ECDSA P-256 key".into()));
         }
         let name = Bearer { cluster: self.cluster, subject }.dns_name();
-        let mut params = params(common_name);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;

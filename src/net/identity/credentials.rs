@@ -10,6 +10,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 
 use super::{Bearer, IdentityError, Subject};
+use crate::engine::WallMillis;
 use crate::net::tls;
 
 /// A private key that has no certificate yet. Its `Debug` shows nothing.
@@ -60,6 +61,8 @@ pub struct Credentials {
     bearer: Bearer,
     chain: Vec<CertificateDer<'static>>,
     authority: CertificateDer<'static>,
+    /// A second CA whose certificates are accepted during a rotation.
+    other_authority: Option<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 }
 
@@ -90,7 +93,20 @@ impl Credentials {
             .map_err(|e| bad(format!("it does not match the private key ({e})")))?;
         check_signature(&certificate, &authority, &bearer.subject)
             .map_err(|e| bad(format!("it is not signed by the CA ({e})")))?;
-        Ok(Self { bearer, chain: vec![certificate, authority.clone()], authority, key })
+        Ok(Self { bearer, chain: vec![certificate, authority.clone()], authority, other_authority: None, key })
+    }
+
+    /// Also accepts peers whose certificates another CA has signed.
+    pub(super) fn also_trusting(self, other_pem: Option<&str>) -> Result<Self, IdentityError> {
+        let other_authority = other_pem.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes())).transpose();
+        let other_authority = other_authority
+            .map_err(|e| IdentityError::Certificate { which: "second CA certificate", why: e.to_string() })?;
+        Ok(Self { other_authority, ..self })
+    }
+
+    /// The trust anchors, beginning with the CA that signed this certificate.
+    pub(crate) fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        std::iter::once(&self.authority).chain(&self.other_authority)
     }
 
     /// The identity in the certificate.
@@ -103,7 +119,7 @@ impl Credentials {
         self.chain.clone()
     }
 
-    /// The CA certificate, which is the only trust anchor.
+    /// The certificate of the CA that signed this one.
     pub fn authority(&self) -> &CertificateDer<'static> {
         &self.authority
     }
@@ -129,6 +145,27 @@ pub fn fingerprint_pem(pem: &str) -> Result<[u8; 32], IdentityError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
         .map_err(|e| IdentityError::Certificate { which: "CA certificate", why: e.to_string() })?;
     Ok(fingerprint(&certificate))
+}
+
+/// The parts of a certificate that can make it invalid after the handshake.
+#[derive(Clone, Debug)]
+pub(crate) struct CertificateFacts {
+    /// The SHA-256 of the public key, in hex.
+    pub key: String,
+    pub expires: WallMillis,
+}
+
+impl CertificateFacts {
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
+        let key = hex::encode(digest(&SHA256, parsed.public_key().raw));
+        Some(Self { key, expires: WallMillis(seconds.saturating_mul(1000)) })
+    }
+
+    pub(crate) fn of_pem(pem: &str) -> Option<Self> {
+        Self::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
+    }
 }
 
 /// Verifies the chain at the certificate's `notBefore` time, so that the wall clock does not matter.

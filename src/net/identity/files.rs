@@ -2,6 +2,9 @@
 //!
 //! The key is written before a certificate is requested, and `node.crt` last, so its presence implies the other files.
 //! Each write syncs a new file, renames it into place and syncs the directory.
+//!
+//! A CA rotation replaces these files together, and adds `other-ca.crt` while two CAs are accepted. It first writes their contents
+//! to `pending.json`, which takes precedence until it is removed, so that a crash leaves the old or the new identity.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -9,7 +12,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::geteuid;
+use serde::{Deserialize, Serialize};
 
+use super::credentials::CertificateFacts;
 use super::{Credentials, IdentityError, PrivateKey};
 use crate::atomic_file::AtomicFile;
 use crate::bounded::{self, Limit};
@@ -21,6 +26,22 @@ pub const KEY_MODE: u32 = 0o600;
 /// The size limit for a file with a key, certificates or a secret.
 pub const PEM_LIMIT: Limit = Limit { of: "the file", bytes: 64 << 10 };
 const CERTIFICATE_MODE: u32 = 0o644;
+
+/// The contents of a node's identity files, in PEM.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct IdentityFiles {
+    pub key: String,
+    pub certificate: String,
+    pub authority: String,
+    pub other_authority: Option<String>,
+}
+
+impl IdentityFiles {
+    fn parse(&self) -> Result<Credentials, IdentityError> {
+        let credentials = Credentials::parse(&self.certificate, &self.key, &self.authority)?;
+        credentials.also_trusting(self.other_authority.as_deref())
+    }
+}
 
 /// A node's identity on disk.
 #[derive(Clone, Debug)]
@@ -49,6 +70,14 @@ impl IdentityDir {
 
     fn authority_file(&self) -> PathBuf {
         self.dir.join("ca.crt")
+    }
+
+    fn other_authority_file(&self) -> PathBuf {
+        self.dir.join("other-ca.crt")
+    }
+
+    fn pending_file(&self) -> PathBuf {
+        self.dir.join("pending.json")
     }
 
     /// Loads the node's key, or creates it if there is none. A repeated join therefore uses the same key.
@@ -81,11 +110,78 @@ impl IdentityDir {
     /// # Errors
     /// A file is missing, is readable by other users, or does not match the rest.
     pub fn load(&self) -> Result<Option<Credentials>, IdentityError> {
+        let Some(files) = self.contents()? else { return Ok(None) };
+        files.parse().map(Some).map_err(|error| self.damaged(&self.culprit(&files), &error))
+    }
+
+    /// The unparsed identity, or none when the node has not joined yet.
+    pub(crate) fn contents(&self) -> Result<Option<IdentityFiles>, IdentityError> {
+        if let Some(pending) = self.pending()? {
+            return Ok(Some(pending));
+        }
         let Some(certificate) = read(&self.certificate_file())? else { return Ok(None) };
         let missing = |path| IdentityError::Incomplete { present: self.certificate_file(), missing: path };
         let key = read_private(&self.key_file())?.ok_or_else(|| missing(self.key_file()))?;
         let authority = read(&self.authority_file())?.ok_or_else(|| missing(self.authority_file()))?;
-        Credentials::parse(&certificate, &key, &authority).map(Some)
+        Ok(Some(IdentityFiles { key, certificate, authority, other_authority: read(&self.other_authority_file())? }))
+    }
+
+    fn pending(&self) -> Result<Option<IdentityFiles>, IdentityError> {
+        let path = self.pending_file();
+        let pending = read_private(&path)?.map(|text| serde_json::from_str(&text)).transpose();
+        pending.map_err(|error| self.damaged(&path, &error))
+    }
+
+    /// The file that is malformed by itself, or else the certificate, which then does not match the others.
+    fn culprit(&self, files: &IdentityFiles) -> PathBuf {
+        let is_malformed = |pem: &str| CertificateFacts::of_pem(pem).is_none();
+        if PrivateKey::parse(&files.key).is_err() {
+            self.key_file()
+        } else if is_malformed(&files.authority) {
+            self.authority_file()
+        } else if files.other_authority.as_deref().is_some_and(is_malformed) {
+            self.other_authority_file()
+        } else {
+            self.certificate_file()
+        }
+    }
+
+    fn damaged(&self, path: &Path, error: &dyn std::error::Error) -> IdentityError {
+        let why = format!(
+            "{error}. Restore the file from a backup. Otherwise move {} away, run `pkgctl cluster remove` for this node \
+             on another member, and join this node again",
+            self.dir.parent().unwrap_or(&self.dir).display()
+        );
+        IdentityError::Io { what: "use", path: path.into(), source: io::Error::new(io::ErrorKind::InvalidData, why) }
+    }
+
+    /// Replaces the whole identity atomically.
+    pub(crate) fn replace(&self, files: &IdentityFiles) -> Result<(), IdentityError> {
+        files.parse()?;
+        let json = serde_json::to_vec(files).expect("strings can be serialized");
+        write(&self.dir, &self.pending_file(), &json, KEY_MODE)?;
+        self.finish_replacement()
+    }
+
+    /// Completes a replacement that a crash has interrupted, if there is one.
+    pub(crate) fn finish_replacement(&self) -> Result<(), IdentityError> {
+        let Some(files) = self.pending()? else { return Ok(()) };
+        write(&self.dir, &self.key_file(), files.key.as_bytes(), KEY_MODE)?;
+        write(&self.dir, &self.authority_file(), files.authority.as_bytes(), CERTIFICATE_MODE)?;
+        write(&self.dir, &self.certificate_file(), files.certificate.as_bytes(), CERTIFICATE_MODE)?;
+        match &files.other_authority {
+            Some(other) => write(&self.dir, &self.other_authority_file(), other.as_bytes(), CERTIFICATE_MODE)?,
+            None => self.remove(self.other_authority_file())?,
+        }
+        self.remove(self.pending_file())
+    }
+
+    fn remove(&self, path: PathBuf) -> Result<(), IdentityError> {
+        match fs::remove_file(&path) {
+            Ok(()) => sync_dir(&self.dir),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(source) => Err(IdentityError::Io { what: "remove", path, source }),
+        }
     }
 
     /// Deletes the identity, so that the node can join again with a new one.
@@ -93,14 +189,11 @@ impl IdentityDir {
     /// # Errors
     /// When a file cannot be removed.
     pub fn discard(&self) -> Result<(), IdentityError> {
-        for path in [self.certificate_file(), self.authority_file(), self.key_file()] {
-            match fs::remove_file(&path) {
-                Ok(()) => {}
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                Err(source) => return Err(IdentityError::Io { what: "remove", path, source }),
-            }
+        self.remove(self.pending_file())?;
+        for path in [self.certificate_file(), self.authority_file(), self.other_authority_file(), self.key_file()] {
+            self.remove(path)?;
         }
-        sync_dir(&self.dir)
+        Ok(())
     }
 }
 
@@ -245,6 +338,46 @@ mod tests {
         let certificate = authority.sign(&stray, NodeId(7), &NodeName::new("n7").unwrap()).unwrap();
         assert!(identity.store(&certificate, authority.certificate_pem()).is_err());
         assert!(identity.load().unwrap().is_none());
+    }
+
+    #[test]
+    fn a_damaged_file_is_named_with_a_remedy() {
+        for name in ["node.key", "node.crt", "ca.crt", "other-ca.crt"] {
+            let dir = tempfile::tempdir().unwrap();
+            let identity = joined(dir.path());
+            fs::write(identity.dir.join(name), "garbage").unwrap();
+            let refused = identity.load().unwrap_err().to_string();
+            assert!(refused.contains(&format!("/{name}:")) && refused.contains("pkgctl cluster remove"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_crash_during_a_replacement_leaves_the_new_identity() {
+        let authority = Authority::create(ClusterId(1), "new").unwrap();
+        let key = PrivateKey::generate();
+        let certificate = authority.sign(&key.request(), NodeId(7), &NodeName::new("n7").unwrap()).unwrap();
+        for written in 0..=3 {
+            let dir = tempfile::tempdir().unwrap();
+            let identity = joined(dir.path());
+            let new = IdentityFiles {
+                key: key.pem(),
+                certificate: certificate.clone(),
+                authority: authority.certificate_pem().to_owned(),
+                other_authority: identity.contents().unwrap().map(|old| old.authority),
+            };
+            write(&identity.dir, &identity.pending_file(), &serde_json::to_vec(&new).unwrap(), KEY_MODE).unwrap();
+            let parts = [("node.key", &new.key), ("ca.crt", &new.authority), ("node.crt", &new.certificate)];
+            for (name, content) in &parts[..written] {
+                fs::write(identity.dir.join(name), content).unwrap();
+            }
+            let trusted = || identity.load().unwrap().unwrap().authorities().cloned().collect::<Vec<_>>();
+            let expected: Vec<_> = new.parse().unwrap().authorities().cloned().collect();
+            assert_eq!((trusted(), expected.len()), (expected.clone(), 2));
+            identity.finish_replacement().unwrap();
+            assert_eq!((trusted(), identity.pending_file().exists()), (expected, false));
+            identity.replace(&IdentityFiles { other_authority: None, ..new }).unwrap();
+            assert_eq!((trusted().len(), fs::read_dir(&identity.dir).unwrap().count()), (1, 3));
+        }
     }
 
     #[test]

@@ -56,6 +56,10 @@ pub enum SecretError {
 }
 
 impl SharedSecret {
+    /// Why a member does not use the secret that it had during a CA rotation.
+    pub(crate) const RETIRED: &str = "the shared secret was retired by `pkgctl cluster rotate-ca`; create a new one with `pkgctl \
+        cluster secret --renew` and copy it to every node";
+
     /// Generates a random secret.
     ///
     /// # Panics

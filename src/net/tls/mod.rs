@@ -13,7 +13,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{Acceptor, WebPkiClientVerifier};
 use rustls::version::TLS13;
-use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
@@ -124,8 +124,7 @@ impl ServerTls {
     /// # Errors
     /// [`TlsError::Setup`].
     pub fn new(credentials: &Credentials) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        roots.add(credentials.authority().clone()).map_err(setup)?;
+        let roots = verifier::store(credentials.authorities()).map_err(setup)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider().into());
         let verifier = verifier.build().map_err(setup)?;
         let config = |service: Service| -> Result<Arc<ServerConfig>, TlsError> {
@@ -250,7 +249,7 @@ fn anonymous_client(
 /// # Errors
 /// [`TlsError::Setup`].
 pub fn client(credentials: &Credentials, service: Service, expect: Expect) -> Result<Arc<ClientConfig>, TlsError> {
-    let verifier = verifier::MemberVerifier::anchored(credentials.authority(), expect).map_err(setup)?;
+    let verifier = verifier::MemberVerifier::anchored(credentials.authorities(), expect).map_err(setup)?;
     let builder = ClientConfig::builder_with_provider(provider().into());
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(setup)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
@@ -328,7 +327,7 @@ pub fn explain(error: &io::Error) -> String {
     };
     match tls {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the peer's certificate is not signed by this cluster's CA: it belongs to another cluster".into()
+            "the peer's certificate is not signed by this cluster's CA: it belongs to another cluster, or the CA was replaced (`pkgctl cluster rotate-ca`)".into()
         }
         rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             "the peer's certificate has expired, or this node's clock is wrong".into()
@@ -336,7 +335,7 @@ pub fn explain(error: &io::Error) -> String {
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => "the peer requires a certificate issued by the cluster".into(),
             AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {
-                "the peer does not accept our certificate: the peer belongs to another cluster".into()
+                "the peer does not accept our certificate: the peer belongs to another cluster, or the CA was replaced (`pkgctl cluster rotate-ca`)".into()
             }
             AlertDescription::CertificateExpired => "our certificate has expired, or the peer's clock is wrong".into(),
             AlertDescription::NoApplicationProtocol => {

@@ -42,8 +42,11 @@ pub(super) struct MemberVerifier {
 }
 
 impl MemberVerifier {
-    pub(super) fn anchored(authority: &CertificateDer<'static>, expect: Expect) -> Result<Self, Error> {
-        let roots = store(authority)?.into();
+    pub(super) fn anchored<'a>(
+        authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+        expect: Expect,
+    ) -> Result<Self, Error> {
+        let roots = store(authorities)?.into();
         Ok(Self { trust: Trust::Anchored(roots, expect), algorithms: algorithms() })
     }
 
@@ -60,9 +63,13 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     super::provider().signature_verification_algorithms
 }
 
-fn store(authority: &CertificateDer<'_>) -> Result<RootCertStore, Error> {
+pub(super) fn store<'a, 'der: 'a>(
+    authorities: impl IntoIterator<Item = &'a CertificateDer<'der>>,
+) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    roots.add(authority.clone())?;
+    for authority in authorities {
+        roots.add(authority.clone())?;
+    }
     Ok(roots)
 }
 
@@ -108,7 +115,7 @@ impl ServerCertVerifier for MemberVerifier {
                 let shown = intermediates.iter().find(|c| fingerprint(c) == *wanted).ok_or_else(|| {
                     Error::General("the peer does not belong to the cluster that the join token is for".into())
                 })?;
-                check(&store(shown)?)?;
+                check(&store([shown])?)?;
                 None
             }
             Trust::AnyServer => return Ok(ServerCertVerified::assertion()),

@@ -11,7 +11,7 @@ use super::installation::TOOL_LIMIT;
 use super::process::Start;
 use super::sql::connection_value;
 use super::wal::{Control, ControlState, Wal};
-use crate::engine::replication::{CopyId, Orders, Upstream};
+use crate::engine::replication::{CopyId, Orders, Password, Upstream};
 use crate::replica::tool;
 
 /// The role that replicas stream, clone and rewind as.
@@ -170,9 +170,9 @@ impl Postgresql {
 
     /// Prepares a stopped copy for this cluster.
     pub(super) fn take_over(&self, orders: &Orders) -> Result<()> {
-        let line = passfile_line(orders)?;
+        let ours = format!("{ANY_SERVER}:{ROLE}:{}", password(orders)?.stable_part());
         // The package was defined anew, or the cluster was restored, so the marker names an entry of another log.
-        if fs::read_to_string(self.site.directory.work.join("pgpass")).is_ok_and(|old| old != line) {
+        if fs::read_to_string(self.site.directory.work.join("pgpass")).is_ok_and(|old| !old.starts_with(&ours)) {
             self.site.directory.remove_marker()?;
         }
         self.maintain_files(orders)
@@ -195,9 +195,15 @@ impl Postgresql {
     }
 }
 
+/// The host, port and database of a line in a password file.
+const ANY_SERVER: &str = "*:*:*";
+
 fn passfile_line(orders: &Orders) -> Result<String> {
-    let password = orders.password.as_ref().context("`pkgctl replica seed` has not been run")?;
-    Ok(format!("*:*:*:{ROLE}:{}\n", password.0))
+    Ok(format!("{ANY_SERVER}:{ROLE}:{}\n", password(orders)?.0))
+}
+
+fn password(orders: &Orders) -> Result<&Password> {
+    orders.password.as_ref().context("`pkgctl replica seed` has not been run")
 }
 
 #[cfg(test)]

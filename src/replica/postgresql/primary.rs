@@ -17,7 +17,7 @@ use super::slots::{ReplicationSlot, SLOTS};
 use super::sql::QUICK;
 use super::{Postgresql, in_background};
 use crate::engine::BootTime;
-use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Positions};
+use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Password, Positions};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{Resigned, SOON, STEADY};
 
@@ -68,6 +68,8 @@ struct Sender {
 pub(super) struct Leadership {
     /// The [`ROLE_STATE`] after the role was last restored.
     role: Option<String>,
+    /// The password that the role was given then.
+    password: Option<Password>,
     postmaster_checked: Option<BootTime>,
     /// The standby names that a new session was seen to have.
     names: Option<String>,
@@ -116,7 +118,11 @@ impl Postgresql {
             self.shared.observe(|seen| seen.barrier = self.leadership.barrier);
         }
         let surveyed = self.survey.take_role();
-        if self.leadership.role.is_none() || surveyed.is_some_and(|role| Some(role) != self.leadership.role) {
+        let is_renewed = self.leadership.password != orders.password;
+        if is_renewed
+            || self.leadership.role.is_none()
+            || surveyed.is_some_and(|role| Some(role) != self.leadership.role)
+        {
             self.create_role(orders).await.context("cannot restore the replication role")?;
         }
         configured?;
@@ -241,6 +247,7 @@ impl Postgresql {
         self.leadership.role = None;
         self.server()?.execute(&sql, QUICK).await?;
         self.leadership.role = Some(self.server()?.execute(ROLE_STATE, QUICK).await?);
+        self.leadership.password.clone_from(&orders.password);
         // A survey in progress may have read the previous state.
         self.survey.repeat();
         Ok(())

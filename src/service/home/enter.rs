@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Home;
 use super::settings::Bootstrap;
-use crate::api::types::{MEMBER_UNREACHABLE, TOKEN_REFUSED};
+use crate::api::types::{MEMBER_UNREACHABLE, NOT_JOINED, TOKEN_REFUSED};
 use crate::cli::administration::introduction::{There, there, token_from};
 use crate::cli::args::{Args, ClusterArgs, ClusterInit, ClusterJoin, ProfileArg, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
@@ -23,6 +23,8 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// This many consecutive rounds must find no cluster, because an agent briefly refuses connections while it restarts or
 /// joins.
 const CONFIRMATION_ROUNDS: u32 = 5;
+/// A join that a member has refused or broken off is tried this often, even without `patient`.
+const INTERRUPTED_ROUNDS: u32 = 3;
 /// The maximum number of distinct retry reasons that are printed.
 const REASONS_MAX: usize = 16;
 
@@ -164,7 +166,9 @@ async fn join_any(
     let patient = options.patient;
     let witness = options.witness;
     let mut printed = PrintedReasons::default();
+    let mut rounds = 0;
     loop {
+        rounds += 1;
         let ask = async |other: &str| token_of(home, other).await;
         let failed = match tokens.round(others, ask, async |token| join(home, token.to_string(), witness).await).await {
             Ok(()) => return Ok(()),
@@ -175,7 +179,9 @@ async fn join_any(
             super::serve::say(&format!("this node is a member and keeps running: {}", failed.message));
             return Ok(());
         }
-        if !patient {
+        // A member reports a change of leader only as text, like a permanent refusal.
+        let may_be_transient = failed.is_any_of(&[NOT_JOINED]) && rounds < INTERRUPTED_ROUNDS;
+        if !patient && !may_be_transient {
             return Err(failed);
         }
         printed.once("not joined yet, retrying", &failed, || None);

@@ -27,6 +27,7 @@ use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::bounded;
 use crate::cli::args::{Args, SetupArgs};
 use crate::cli::exit::Failed;
+use crate::cli::print::is_verbose;
 use crate::cli::report;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 
@@ -113,6 +114,11 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
             say(text)
         }
     };
+    let detail = |text: &str| {
+        if is_verbose() {
+            progress(text);
+        }
+    };
     let existing = configured()?;
     let listen = match existing.as_ref().and_then(|config| config.listen) {
         Some(listen) if verb.listen.is_none_or(|wanted| wanted == listen) => listen,
@@ -125,7 +131,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     };
     let mut written = Vec::new();
     if existing.is_some() {
-        progress(&format!("kept the existing {CONFIG}"));
+        detail(&format!("kept the existing {CONFIG}"));
     } else {
         let text = CONFIG_TEMPLATE.replace("listen = \"10.0.0.1:7420\"", &format!("listen = \"{listen}\""));
         write(Path::new(CONFIG), text.as_bytes(), 0o644)?;
@@ -141,16 +147,15 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
         progress(&format!("warning: {warning}"));
     }
     let is_upgrade = Path::new(PROGRAM).exists();
-    let program = install_program()?.inspect(|path| progress(&format!("wrote {}", path.display())));
+    let program = install_program()?.inspect(|path| detail(&format!("wrote {}", path.display())));
     let is_upgrade = is_upgrade && program.is_some();
     written.extend(program);
     for (name, text) in UNIT_FILES {
-        written.extend(install_unit(name, text)?.inspect(|path| progress(&format!("wrote {}", path.display()))));
+        written.extend(install_unit(name, text)?.inspect(|path| detail(&format!("wrote {}", path.display()))));
     }
-    for path in
-        shared::install(Path::new(shared::DIR))?.into_iter().chain(needrestart::install(needrestart::PATH.as_ref())?)
-    {
-        progress(&format!("wrote {}", path.display()));
+    let shared = [shared::install(Path::new(shared::DIR))?, shared::install_manual(Path::new(shared::MANUAL_DIR))?];
+    for path in shared.concat().into_iter().chain(needrestart::install(needrestart::PATH.as_ref())?) {
+        detail(&format!("wrote {}", path.display()));
         written.push(path);
     }
     start::start()?;
@@ -186,7 +191,7 @@ fn configured() -> Result<Option<Config>, Failed> {
     }
 }
 
-/// Copies the running binary to [`PROGRAM`]. Returns `None` if it already runs from there.
+/// Copies the running binary to [`PROGRAM`]. Returns `None` if that file is already identical.
 fn install_program() -> Result<Option<PathBuf>, Failed> {
     let failed =
         |e: io::Error| Failed::outcome(format!("cannot read the pkgctl executable: {e}; it was not installed"));
@@ -194,7 +199,12 @@ fn install_program() -> Result<Option<PathBuf>, Failed> {
     if fs::metadata(PROGRAM).is_ok_and(|existing| (existing.dev(), existing.ino()) == (running.dev(), running.ino())) {
         return Ok(None);
     }
-    write(Path::new(PROGRAM), &fs::read(RUNNING_PROGRAM).map_err(failed)?, 0o755)?;
+    let program = fs::read(RUNNING_PROGRAM).map_err(failed)?;
+    let is_executable = fs::metadata(PROGRAM).is_ok_and(|existing| existing.mode() & 0o111 == 0o111);
+    if is_executable && fs::read(PROGRAM).is_ok_and(|existing| existing == program) {
+        return Ok(None);
+    }
+    write(Path::new(PROGRAM), &program, 0o755)?;
     Ok(Some(PROGRAM.into()))
 }
 

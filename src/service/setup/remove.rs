@@ -38,13 +38,19 @@ pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
     }
     let units = UNIT_FILES.iter().map(|(name, _)| Path::new(UNITS).join(name));
     let shared_dir = Path::new(shared::DIR);
+    let manual_dir = Path::new(shared::MANUAL_DIR);
     let mut removed = Vec::new();
-    for path in units.chain(shared::paths(shared_dir)).chain([needrestart::PATH.into(), PROGRAM.into()]) {
+    for path in units
+        .chain(shared::paths(shared_dir))
+        .chain(shared::manual_paths(manual_dir))
+        .chain([needrestart::PATH.into(), PROGRAM.into()])
+    {
         removed.extend(remove_if_present(&path)?.then_some(path));
     }
     // Without the lease unit, a bound service could never start again.
     bond::all().and_then(|bound| bound.keys().try_for_each(|unit| bond::remove(unit))).map_err(Failed::outcome)?;
     shared::remove_empty(shared_dir);
+    shared::remove_empty(manual_dir);
     systemctl(&[&["daemon-reload"]])?;
     if !args.json {
         for path in &removed {

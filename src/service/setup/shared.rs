@@ -47,6 +47,44 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("cloud/hetzner-floating-ip", include_str!("../../../conf/cloud/hetzner-floating-ip")),
 ];
 
+/// Where the distribution packages have the whole manual.
+pub(super) const MANUAL_DIR: &str = "/usr/share/doc/pkgctl";
+
+/// The pages that messages refer to.
+const MANUAL: &[(&str, &str)] = files![
+    "docs/guides/clients.md",
+    "docs/guides/drbd.md",
+    "docs/guides/fencing.md",
+    "docs/guides/install.md",
+    "docs/guides/kv.md",
+    "docs/guides/replication.md",
+    "docs/guides/standalone.md",
+    "docs/guides/troubleshooting.md",
+    "docs/guides/two-nodes.md",
+    "docs/reference/configuration.md",
+    "docs/reference/http.md",
+    "docs/reference/security.md",
+];
+
+/// Writes the pages that are missing or belong to another release, and returns their paths.
+pub(super) fn install_manual(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
+    let mut written = Vec::new();
+    for (path, (_, text)) in manual_paths(dir).zip(MANUAL) {
+        if !fs::read(&path).is_ok_and(|existing| existing == text.as_bytes()) {
+            write(&path, text.as_bytes(), 0o644)?;
+            written.push(path);
+        }
+    }
+    Ok(written)
+}
+
+/// Nothing if a distribution package provides the manual.
+pub(super) fn manual_paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let is_packaged =
+        super::UNITS_OF_PACKAGES.iter().any(|units| Path::new(units).join("pkgctl-agent.service").exists());
+    MANUAL.iter().filter(move |_| !is_packaged).map(|(name, _)| dir.join(name))
+}
+
 /// Writes the missing files and returns their paths.
 pub(super) fn install(dir: &Path) -> Result<Vec<PathBuf>, Failed> {
     let mut written = Vec::new();
@@ -66,7 +104,8 @@ pub(super) fn paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
 
 /// Removes the directories that are now empty.
 pub(super) fn remove_empty(dir: &Path) {
-    for dir in [dir.join("cloud"), dir.join("conf"), dir.join("pkg-templates"), dir.to_owned()] {
+    let below = ["cloud", "conf", "pkg-templates", "docs/guides", "docs/reference", "docs"].map(|name| dir.join(name));
+    for dir in below.into_iter().chain([dir.to_owned()]) {
         // Fails harmlessly if the directory contains other files.
         let _ = fs::remove_dir(dir);
     }

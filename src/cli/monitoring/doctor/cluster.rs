@@ -39,7 +39,11 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
                 let remedy = "see docs/guides/two-nodes.md".to_owned();
                 findings.push(Finding::problem("split-brain", warning.clone(), remedy));
             }
-            Some(WarningKind::FailoverOff) | None => other.push(warning),
+            Some(WarningKind::InvalidConfiguration) => {
+                let remedy = "correct the file and restart the agent".to_owned();
+                findings.push(Finding::problem("configuration", warning.clone(), remedy));
+            }
+            Some(WarningKind::FailoverOff | WarningKind::ManualTakeover) | None => other.push(warning),
             // `doctor` has its own findings for these.
             Some(
                 WarningKind::VotersDown

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod containment;
+mod credentials;
 mod everywhere;
 mod fence;
 mod keep_running;
@@ -13,6 +14,7 @@ mod outage;
 mod owner;
 mod package;
 mod replication;
+mod revisions;
 mod rollout;
 mod standalone;
 mod total;

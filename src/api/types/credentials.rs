@@ -1,0 +1,89 @@
+//! Join tokens, users' certificates and the rotation of the CA.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Changed, ClientIssued, ClientView};
+use crate::engine::WallMillis;
+use crate::engine::operator::ClientName;
+use crate::package::{NodeName, PackageName};
+
+/// What remains on the disk of a node after its removal.
+pub(crate) const KEPT_SECRETS: &str = "the CA key, its node key, the passwords in package definitions and fence devices, and the \
+    key-value data";
+
+/// The response to `POST /v1/cluster/erase`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Erased {
+    pub erased: Vec<PathBuf>,
+    pub changed: bool,
+}
+
+/// An unused join token, without its secret.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TokenView {
+    pub id: String,
+    pub expires: WallMillis,
+    /// Absent for a token from before level 5.
+    pub by: Option<String>,
+    /// The member that issued it.
+    pub node: Option<NodeName>,
+}
+
+/// The response to `PUT /v1/cluster/clients/NAME`. It repeats the options, which an older agent would ignore.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CertificateIssued {
+    #[serde(flatten)]
+    pub issued: ClientIssued,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallMillis>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
+}
+
+/// An element of `GET /v1/cluster/clients`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UserView {
+    #[serde(flatten)]
+    pub client: ClientView,
+    /// When the newest certificate expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallMillis>,
+    /// An earlier CA has signed all of the user's certificates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
+}
+
+/// The response to `DELETE /v1/cluster/clients/NAME`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Revoked {
+    #[serde(flatten)]
+    pub changed: Changed,
+    /// False before level 5.
+    #[serde(default)]
+    pub tokens_cancelled: bool,
+}
+
+/// The response to `GET /v1/cluster/rotate-ca`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CaRotationStatus {
+    /// The current step, until the rotation has ended.
+    pub progress: Option<String>,
+    /// Whether the CA has ever been replaced.
+    pub replaced: bool,
+    pub renew: Renewals,
+    /// The fingerprints of the shared secrets that members refuse.
+    pub retired_secrets: BTreeSet<String>,
+}
+
+/// The credentials that an old store reveals or the old CA has signed, and that pkgctl cannot replace itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Renewals {
+    pub users: Vec<ClientName>,
+    /// The nodes whose fence devices have options that may be secret.
+    pub fence_devices: Vec<NodeName>,
+    /// The packages whose definitions, current or earlier, have values that may be secret.
+    pub packages: Vec<PackageName>,
+}

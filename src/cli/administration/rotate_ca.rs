@@ -1,0 +1,109 @@
+//! `pkgctl cluster rotate-ca`: starts the rotation, follows it, and lists the credentials that remain to be renewed.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use clap::Parser;
+use tokio::time::{sleep, timeout};
+
+use crate::api::types::Changed;
+use crate::api::types::credentials::{CaRotationStatus, Renewals};
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::Out;
+use crate::engine::Reply;
+
+pub(super) const PATH: &str = "/v1/cluster/rotate-ca";
+/// How long one member may take for one step.
+const STEP_WITHIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Replace the CA, all node keys and the datagram key, without stopping packages
+///
+/// Each member's agent restarts three times, one member at a time. The rotation waits for a member that is down until it
+/// returns or is removed. Remote users need new certificates, join tokens are cancelled, the shared secret is retired,
+/// and the passwords that pkgctl has generated for PostgreSQL replication are renewed.
+/// If a stolen key may already have been used, create a new cluster instead.
+#[derive(Debug, Parser)]
+#[command(name = "rotate-ca")]
+pub(in crate::cli) struct RotateCa {
+    /// Do not wait for the rotation to finish
+    #[arg(long)]
+    no_wait: bool,
+    /// Only show the progress or result of the latest rotation; exits with 5 while it is in progress
+    #[arg(long, conflicts_with = "no_wait")]
+    status: bool,
+}
+
+pub(in crate::cli) async fn rotate_ca(client: &Client, out: &Out, verb: &RotateCa) -> Result<(), Failed> {
+    if verb.status {
+        return report(out, &client.get(PATH).await?);
+    }
+    // A remote user would lose access halfway.
+    client.on_this_node("cluster rotate-ca")?;
+    let changed: Changed = client.call("POST", PATH, &serde_json::json!({})).await?;
+    if changed.reply == Reply::Already {
+        out.progress("a rotation is already in progress");
+    }
+    if verb.no_wait {
+        out.say("the CA is being replaced; `pkgctl cluster rotate-ca --status` shows the progress and what to renew");
+        out.value(&changed);
+        return Ok(());
+    }
+    let client = client.after_change().quiet();
+    let mut step = None;
+    loop {
+        let Ok(status) = timeout(STEP_WITHIN, next_step(&client, step.as_deref())).await else {
+            return Err(in_progress(step.as_deref().unwrap_or("no leader is reachable")));
+        };
+        let Some(progress) = status.progress else { return report(out, &status) };
+        out.progress(&format!("  {progress}"));
+        step = Some(progress);
+    }
+}
+
+/// Errors are expected while the agents restart.
+async fn next_step(client: &Client, current: Option<&str>) -> CaRotationStatus {
+    loop {
+        match client.get::<CaRotationStatus>(PATH).await {
+            Ok(status) if current.is_none() || status.progress.as_deref() != current => return status,
+            Ok(_) | Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+fn in_progress(step: &str) -> Failed {
+    Failed::waiting(format!(
+        "the CA rotation is not complete ({step}). It continues in the background; `pkgctl cluster rotate-ca --status` \
+         shows the progress"
+    ))
+}
+
+fn report(out: &Out, status: &CaRotationStatus) -> Result<(), Failed> {
+    if let Some(step) = &status.progress {
+        return Err(in_progress(step).with_found(status));
+    }
+    out.value(status);
+    if !status.replaced {
+        out.say("the CA has never been replaced");
+        return Ok(());
+    }
+    out.say("the CA, the node keys and the datagram key are replaced; the old CA and its join tokens are refused");
+    out.say("renew these yourself:");
+    let Renewals { users, fence_devices, packages } = &status.renew;
+    list(out, "remote users (`pkgctl cluster client NAME`)", users);
+    list(out, "passwords of fence devices (`pkgctl fence set NODE`)", fence_devices);
+    list(out, "any passwords in packages (`pkgctl edit PACKAGE`)", packages);
+    if !status.retired_secrets.is_empty() {
+        out.say("  the shared secret, which is now refused (`pkgctl cluster secret --renew`)");
+    }
+    out.say("  any secrets in the key-value store, in agent.toml and in files on a lost disk");
+    Ok(())
+}
+
+fn list(out: &Out, what: &str, names: &[impl Display]) {
+    if !names.is_empty() {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        out.say(&format!("  {what}: {}", names.join(", ")));
+    }
+}

@@ -1,0 +1,69 @@
+//! Earlier definitions: `pkgctl show --revisions|--revision N` and `pkgctl init --revision N`.
+
+use super::init::{Init, Loaded, store};
+use super::show::{ShowOptions, print_definition};
+use crate::api::types::revisions::RevisionView;
+use crate::cli::client::Client;
+use crate::cli::exit::Failed;
+use crate::cli::print::{Out, when};
+use crate::package::{PackageName, to_toml};
+
+/// The options of `pkgctl show` that [`ShowOptions`] cannot hold.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+pub(in crate::cli) struct RevisionOptions {
+    /// List the package's revisions: the current definition and the ten before it, even if the package was deleted
+    #[arg(long, conflicts_with = "revision")]
+    revisions: bool,
+    /// Print this revision; `pkgctl init PACKAGE --update --revision N` restores it
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+}
+
+pub(in crate::cli) async fn show(
+    client: &Client,
+    out: &Out,
+    verb: &ShowOptions,
+    options: &RevisionOptions,
+) -> Result<(), Failed> {
+    let package = &verb.show.package;
+    let request = async |query: &str| client.get(&format!("/v1/packages/{package}/revisions{query}")).await;
+    let revisions: Vec<RevisionView> = verb.freshness.read(out, request).await?;
+    if let Some(number) = options.revision {
+        let found = select(revisions, package, number)?;
+        return print_definition(out, found.revision, &found.definition, found.masked);
+    }
+    let summary = |view: &RevisionView| serde_json::json!({"revision": view.revision, "until": view.until, "replaced_by": view.replaced_by});
+    out.value(&revisions.iter().map(summary).collect::<Vec<_>>());
+    let row = |view: &RevisionView| {
+        let until = view.until.map_or_else(|| "(current)".to_owned(), |until| when(Some(until)));
+        vec![view.revision.to_string(), until, view.replaced_by.clone().unwrap_or_else(|| "-".to_owned())]
+    };
+    out.table(&["REVISION", "IN USE UNTIL", "REPLACED BY"], &revisions.iter().map(row).collect::<Vec<_>>());
+    Ok(())
+}
+
+/// Stores an earlier definition as if it came from a file, so that an update is checked, watched and rolled back as usual.
+pub(in crate::cli) async fn restore(
+    client: &Client,
+    out: &Out,
+    verb: &Init,
+    force: bool,
+    number: u64,
+) -> Result<(), Failed> {
+    let package = &verb.package;
+    crate::cli::changed::note(false);
+    let found = select(client.get(&format!("/v1/packages/{package}/revisions")).await?, package, number)?;
+    if found.masked {
+        return Err(Failed::rejected("only an admin can restore a definition; nothing was changed".to_owned()));
+    }
+    let definition = found.definition.as_written();
+    let loaded = Loaded { shown: format!("revision {number}"), text: to_toml(&definition), definition, is_new: true };
+    store(client, out, verb, force, loaded).await
+}
+
+fn select(revisions: Vec<RevisionView>, package: &PackageName, number: u64) -> Result<RevisionView, Failed> {
+    let kept: Vec<String> = revisions.iter().map(|view| view.revision.to_string()).collect();
+    revisions.into_iter().find(|view| view.revision.0 == number).ok_or_else(|| {
+        Failed::rejected(format!("package '{package}' has no revision {number}; these are kept: {}", kept.join(", ")))
+    })
+}

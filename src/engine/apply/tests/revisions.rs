@@ -1,0 +1,45 @@
+//! The earlier definitions of packages.
+
+use super::*;
+use crate::engine::codec::encode;
+use crate::engine::revisions::{REVISIONS_MAX, REVISIONS_MAX_BYTES};
+
+fn update(log: &mut Log, name: &str, description: String) {
+    let address = format!("10.0.1.{}", &name[1..]);
+    let definition = Package { description, ..package(name, &address, &[0, 1]) };
+    let replaces = log.state.packages.get(&definition.name).map(|entry| entry.revision);
+    assert!(matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_)));
+}
+
+fn kept(log: &Log) -> Vec<String> {
+    log.state.revisions.of(&p1()).iter().map(|kept| kept.definition.description.clone()).collect()
+}
+
+#[test]
+fn the_last_ten_definitions_are_kept_from_level_five_and_outlast_a_deletion() {
+    let mut log = Log::three();
+    update(&mut log, "p1", "0".to_owned());
+    assert!(kept(&log).is_empty());
+    log.say(Command::RaiseLevel { to: Level::FIFTH });
+    for number in 1..=12 {
+        update(&mut log, "p1", number.to_string());
+    }
+    assert_eq!(kept(&log), (2..12).map(|number| number.to_string()).collect::<Vec<_>>());
+    log.say(Command::DeletePackage { package: p1(), revision: log.state.packages[&p1()].revision });
+    assert_eq!((kept(&log).len(), kept(&log).pop().as_deref()), (REVISIONS_MAX, Some("12")));
+}
+
+#[test]
+fn large_definitions_stay_within_the_limit_and_do_not_evict_a_small_one() {
+    let mut log = Log::three();
+    log.say(Command::RaiseLevel { to: Level::FIFTH });
+    update(&mut log, "p1", "small".to_owned());
+    for name in 2..6 {
+        for number in 0..6 {
+            update(&mut log, &format!("p{name}"), number.to_string().repeat(REVISIONS_MAX_BYTES / 16));
+        }
+    }
+    let bytes: usize = log.state.revisions.definitions().map(|definition| encode(definition).len()).sum();
+    assert!((REVISIONS_MAX_BYTES / 2..=REVISIONS_MAX_BYTES).contains(&bytes), "{bytes}");
+    assert_eq!(kept(&log), [""]);
+}
