@@ -1,0 +1,29 @@
+- name: Check the variables
+  ansible.builtin.assert:
+    that:
+      - pkgctl_binary is defined
+      - pkgctl_listen is defined
+      - pkgctl_group in group_names
+      - pkgctl_start in ['none', 'new', 'all']
+    quiet: true
+
+- name: Install pkgctl
+  ansible.builtin.import_tasks: install.yml
+
+# A failure on one node must keep the others from taking their turn.
+- name: Change the cluster
+  any_errors_fatal: true
+  block:
+    - name: Restart the agents one at a time
+      ansible.builtin.include_tasks: restart.yml
+      loop: "{{ ansible_play_batch }}"
+      loop_control:
+        loop_var: pkgctl_turn
+      when: pkgctl_turn == inventory_hostname and pkgctl_is_outdated
+
+    - name: Form the cluster
+      ansible.builtin.import_tasks: cluster.yml
+
+    - name: Apply the package files
+      ansible.builtin.include_tasks: packages.yml
+      when: pkgctl_packages_dir | length > 0 and inventory_hostname == ansible_play_batch[0]
