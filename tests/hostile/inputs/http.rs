@@ -298,7 +298,8 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
             path: example_path(template),
         })
     });
-    routes.collect()
+    // Only the daemon serves this route, which reads no part of a request. tests/cluster/credentials.rs calls it.
+    routes.filter(|route| route.template != "/v1/cluster/erase").collect()
 });
 
 /// Replaces a path template's parameters with example values.
