@@ -90,6 +90,8 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
     let consensus = Consensus::start(options, peers.clone()).await?;
     let member = consensus.read(|state| state.nodes.get(&me).cloned());
     let links = member.as_ref().map(|member| member.links.clone()).unwrap_or_else(|| start.config.links.clone());
+    // Force-standalone registers this one, because the nodes may have been renumbered.
+    let configured_address = start.listen;
     let ignored_settings = member.and_then(|member| keep_registered_address(&mut start, &member));
     let link = keeper_link::open(KeeperStart {
         places: start.places.clone(),
@@ -113,7 +115,7 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
         agent: agent.clone(),
         peers: peers_too.clone(),
         state_dir: state_dir.clone(),
-        address: start.listen,
+        address: configured_address,
         links: start.config.links.clone(),
         restart_requests,
         given: Arc::default(),
