@@ -281,7 +281,7 @@ pub(super) fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -
             Some(base) => occupancy.seat(base),
             None => occupancy.seat(&entry.definition.name).or_else(|| current_node(state, entry)),
         };
-        for node in node.into_iter() {
+        if let Some(node) = node {
             occupancy.put(entry, node);
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn report_readiness(
         (Some(_), Some(_)) | (None, None) => None,
     };
     step.state.set_readiness(package, node, problem);
-    for event in event.into_iter() {
+    if let Some(event) = event {
         step.record(event.package(package).node(Some(name.clone())));
     }
     Ok(Reply::Done)

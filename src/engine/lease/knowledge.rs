@@ -104,7 +104,7 @@ impl Knowledge {
             }
             Learn::Step { index, facts } if index.0 == self.index.0 + 1 => {
                 self.index = index;
-                for fact in facts.into_iter() {
+                for fact in facts {
                     self.apply_fact(fact);
                 }
                 true

@@ -174,7 +174,7 @@ impl<'s> Draft<'s> {
             Some(node) => Some(node).filter(fits),
             None => self.place(entry).candidates.first().map(|candidate| candidate.node),
         };
-        for node in node.into_iter() {
+        if let Some(node) = node {
             self.occupancy.put(entry, node);
         }
     }
