@@ -27,6 +27,7 @@ use super::{DiskFailed, Ended, Start, ca_rotation, erase, logs, notify, plain, r
 use crate::agent::{Agent, Parts};
 use crate::api::figures::Figures;
 use crate::api::routes::{local_routes, routes};
+use crate::api::types::warning::WarningKind::InvalidConfiguration;
 use crate::config::Config;
 use crate::config::notify::Target;
 use crate::engine::connections::List;
@@ -244,14 +245,17 @@ fn start_reporting(
     tasks.optional("service monitor", move || super::service::watch(watching.clone()));
 }
 
-/// Listens where the other members expect this node, unless the machine no longer has that address. Returns a warning if
-/// agent.toml differs.
+/// An agent that restarts keeps listening where the other members expect it, unless the machine no longer has that address.
+/// After a boot, the configured address applies, so that nodes can be renumbered. Returns a warning if agent.toml differs.
 fn keep_registered_address(start: &mut Start, member: &Node) -> Option<String> {
-    let warning = ignored_settings_warning(member, &start.config, start.listen);
-    if std::net::UdpSocket::bind((member.address.ip(), 0)).is_ok() {
+    let warning = ignored_settings_warning(member, &start.config, start.listen)?;
+    if start.listen == member.address {
+        return Some(warning);
+    }
+    if start.is_restart && std::net::UdpSocket::bind((member.address.ip(), 0)).is_ok() {
         start.listen = member.address;
     }
-    warning
+    Some(format!("{warning}. The file {InvalidConfiguration} for this member, which is unreachable after a reboot"))
 }
 
 /// A warning if settings that apply only at join time differ from the member's registered values.

@@ -85,6 +85,8 @@ pub(crate) struct Start {
     http: HttpOptions,
     /// Set if agent.toml is invalid, and the last valid one is in use.
     config_problem: Option<String>,
+    /// An agent has already run since the boot.
+    is_restart: bool,
     name: NodeName,
     listen: std::net::SocketAddr,
     /// Start the keeper if it is not running. Used without systemd.
@@ -181,12 +183,14 @@ fn prepare(options: &Options) -> Result<Start> {
         );
     };
     own_directories(&places)?;
+    let is_restart = places.last_valid_config().exists();
     loaded.remember(&places);
     Ok(Start {
         places,
         config,
         http: loaded.http,
         config_problem: loaded.problem,
+        is_restart,
         name,
         listen,
         start_keeper: !options.no_keeper,

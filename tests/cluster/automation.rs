@@ -85,6 +85,7 @@ fn an_agent_that_restarts_with_an_invalid_file_keeps_the_packages_but_closes_its
     fs::write(&file, valid.replace(&format!("'{address}'"), &format!("'{address}:7402'"))).unwrap();
     bench.terminate_role("n1", "agent");
     until_status(&bench, "n1", "agent.toml has changed (listen)");
+    expect(run(&bench, "n1", "doctor"), 1, "unreachable after a reboot");
     assert_eq!(run(&bench, "n1", &format!("--endpoint {address}:7420 status")).0, 0);
 
     fs::write(&file, valid).unwrap();
