@@ -196,6 +196,9 @@ impl Archive {
             None if stored.is_ok() && !self.fetch.is_empty() => {
                 bail!("archive_command succeeded for {name}, but restore_command cannot fetch it")
             }
+            // A retry of the case above ends here if the command refuses duplicates.
+            None if !self.fetch.is_empty() => stored
+                .with_context(|| format!("archive_command failed for {name}, and restore_command cannot fetch it")),
             Some(_) | None => stored.with_context(|| format!("archive_command failed for {name}")),
         }
     }

@@ -59,9 +59,12 @@ fn a_truncated_file_is_named_and_replaced(pair: &Pair) {
     // A segment that cannot be fetched does not count as archived.
     pair.shell("n1", "touch unreadable");
     fs::remove_file(format!("{}/{segment}", archive(&pair.bench))).unwrap();
-    pair.until_reported("n1", "warnings", "restore_command cannot fetch it");
-    pair.shell("n1", &format!("test -s main.pkgctl/unarchived/{segment}; rm unreadable"));
     until_size(pair, &segment, SEGMENT_BYTES);
+    // Only the warning of the retries lasts. It names the oldest segment that seems to be missing.
+    pair.until_reported("n1", "warnings", ", and restore_command cannot fetch it");
+    pair.shell("n1", &format!("test -s main.pkgctl/unarchived/{segment}; rm unreadable"));
+    let is_saved = || pair.shell("n1", "ls main.pkgctl/unarchived").contains(&segment);
+    pair.bench.until("the verified segment is no longer saved", || !is_saved());
 }
 
 fn a_manual_promotion_is_named_and_its_timeline_skipped(pair: &Pair) {
