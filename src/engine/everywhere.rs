@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::apply::clip;
 use super::command::RESOURCES_MAX;
 use super::rollout::Target;
-use super::state::{PackageEntry, ResourceReport, ResourceState};
+use super::state::{Desired, PackageEntry, ResourceReport, ResourceState};
 use super::{NodeId, State, WallMillis};
 use crate::engine::marker::Marker;
-use crate::package::{Millis, On};
+use crate::package::{Millis, On, Resource};
 
 /// The health of a package's every-node resources on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +69,22 @@ impl LocalReport {
 pub fn condition(entry: &PackageEntry, node: NodeId) -> Option<LocalHealth> {
     entry.definition.on(On::EveryNode).next()?;
     Some(entry.every_node.get(&node).map_or(LocalHealth::Coming, |report| report.condition))
+}
+
+/// The every-node resources on `node`. They count as stopping until a node that is up has confirmed a halt.
+pub(crate) fn resources_on(state: &State, entry: &PackageEntry, node: NodeId) -> Vec<ResourceReport> {
+    if let Some(report) = entry.every_node.get(&node) {
+        return report.resources.clone();
+    }
+    let is_awaited = entry.desired == Desired::Halted
+        && state.unconfirmed_halts.contains(&(entry.definition.name.clone(), node))
+        && state.session_of(node).is_some();
+    let stopping = |resource: &Resource| ResourceReport {
+        name: resource.name.clone(),
+        state: ResourceState::Stopping,
+        detail: "the node has not confirmed the halt yet".to_owned(),
+    };
+    if is_awaited { entry.definition.on(On::EveryNode).map(stopping).collect() } else { Vec::new() }
 }
 
 /// Whether the every-node resources on `node` are down as planned: they are starting for the first time, or an update or restart has

@@ -140,6 +140,10 @@ pub struct State {
     /// The earlier definitions of packages, from level 5 on.
     #[serde(default, skip_serializing_if = "Revisions::is_empty")]
     pub revisions: Revisions,
+    /// The nodes that had not reported on a package's every-node resources when it was halted, and have not confirmed since that
+    /// none runs. From level 5 on.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed_halts: BTreeSet<(PackageName, NodeId)>,
     /// Each package's latest update or restart, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<PackageName, Rollout>,

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::dependencies;
+use super::everywhere::resources_on;
 use super::maintenance::Directive;
 use super::placement::hook_failures::reported_by_owner;
 use super::placement::readiness::verdict;
@@ -379,8 +380,7 @@ fn node(state: &State, entry: &PackageEntry, name: &NodeName) -> NodeView {
         None if failures > 0 => format!("eligible again; has failed {}", times(failures)),
         None => "eligible".to_owned(),
     };
-    let local = id.and_then(|id| entry.every_node.get(&id));
-    let mut resources = local.map(|report| report.resources.clone()).unwrap_or_default();
+    let mut resources = id.map(|id| resources_on(state, entry, id)).unwrap_or_default();
     if let (Some((replicated, _)), Some(copy)) = (entry.definition.replicated(), id.and_then(|id| group?.view(id))) {
         let up =
             resources.iter_mut().filter(|status| status.name == replicated.name && status.state == ResourceState::Up);

@@ -120,4 +120,12 @@ fn a_halt_waits_for_the_every_node_resources() {
     bench.until("the standby's proxy runs", || pid(&bench, "n2", "1002").is_some());
     expect(ctl(&bench, "halt app"), 0, "stopped in the whole cluster");
     assert!(scratch.join("ended.n1").exists() && scratch.join("ended.n2").exists());
+
+    bench.make_leader("n1");
+    bench.ctl("n1", &["run", "app"]);
+    bench.until("the standby's proxy runs", || pid(&bench, "n2", "1002").is_some());
+    bench.lab.cut("n2", pkgctl::lab::Direction::Both).unwrap();
+    expect(bench.try_ctl("n1", &["halt", "app"]), 0, "still run there stop when it reconnects");
+    bench.lab.heal("n2").unwrap();
+    bench.until("the standby's proxy has stopped", || pid(&bench, "n2", "1002").is_none());
 }

@@ -82,7 +82,9 @@ fn unreported(
 ) -> Option<Option<LocalReport>> {
     state.nodes.get(&me)?;
     let stored = state.packages.get(package)?.every_node.get(&me);
-    let Some(latest) = here else { return stored.map(|_| None) };
+    let Some(latest) = here else {
+        return (stored.is_some() || state.unconfirmed_halts.contains(&(package.clone(), me))).then_some(None);
+    };
     let latest = latest?;
     let is_stored = stored.is_some_and(|stored| LocalReport::after(Some(stored), latest).is_like(stored));
     (!is_stored).then(|| Some(latest.clone()))
@@ -141,5 +143,9 @@ mod tests {
             None,
         ];
         assert_eq!(said.map(&mut settle), [0, 0, 1, 0, 1, 0, 0, 1, 0]);
+
+        state.unconfirmed_halts.insert((name.clone(), FOUNDER));
+        assert_eq!(unreported(&state, FOUNDER, &name, Some(None)), None, "a supervisor is still stopping");
+        assert_eq!(unreported(&state, FOUNDER, &name, None), Some(None));
     }
 }

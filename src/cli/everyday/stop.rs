@@ -13,7 +13,7 @@ use crate::engine::LogIndex;
 use crate::engine::command::StopScope;
 use crate::engine::state::Desired;
 use crate::engine::view::{NodeView, PackageView, StateWord};
-use crate::package::{NodeName, PackageName};
+use crate::package::{NodeName, On, PackageName};
 
 /// `pkgctl stop`.
 #[derive(Debug, Clone, Parser)]
@@ -69,8 +69,21 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
     let view = forced
         .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
         .await?;
+    if scope == StopScope::Everywhere && view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
+        // They need no lease, so they outlast a partition.
+        for node in view.nodes.iter().filter(|node| is_only_down(node)) {
+            out.warn(&format!(
+                "{} {}; any every-node resources that still run there stop when it reconnects",
+                node.name, node.why
+            ));
+        }
+    }
     out.value(&forced.added_to(view));
     Ok(())
+}
+
+fn is_only_down(node: &NodeView) -> bool {
+    node.permitted && !node.eligible && node.since.is_some()
 }
 
 /// `stays_down`: the planner has predicted that no node takes over.
@@ -78,7 +91,7 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_d
     let name = &view.name;
     let again = format!("`pkgctl run {name}` starts it again");
     // A standby that is only down may return in time.
-    let may_take_over = |node: &NodeView| node.eligible || (node.permitted && node.since.is_some());
+    let may_take_over = |node: &NodeView| node.eligible || is_only_down(node);
     let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),

@@ -266,6 +266,7 @@ pub(super) fn forget_node(step: &mut Step, node: NodeId) -> Result<Reply, Reject
     step.state.capacities.remove(&node);
     step.state.well_since.remove(&node);
     step.state.packages.values_mut().for_each(|entry| drop(entry.every_node.remove(&node)));
+    step.state.unconfirmed_halts.retain(|(_, awaited)| *awaited != node);
     step.state.containment.values_mut().for_each(|entry| drop(entry.reports.remove(&node)));
     step.state.switchovers.values_mut().for_each(|entry| drop(entry.unready.remove(&node)));
     step.state.owed_stops.values_mut().for_each(|stops| drop(stops.remove(&node)));

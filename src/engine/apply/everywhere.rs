@@ -3,7 +3,9 @@
 use super::step::{NewEvent, Step};
 use crate::engine::event::ResourceStep;
 use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::{NodeId, Rejected, Reply};
+use crate::engine::state::Desired;
+use crate::engine::supervisor::Grounds;
+use crate::engine::{Level, NodeId, Rejected, Reply, State};
 use crate::package::PackageName;
 
 /// Replaces a node's report; `None` means that none of the resources runs there. Only a change of condition is an
@@ -20,7 +22,8 @@ pub(super) fn report_condition(
     let before = entry.every_node.get(&node).cloned();
     let Some(reported) = reported else {
         entry.every_node.remove(&node);
-        return Ok(if before.is_some() { Reply::Done } else { Reply::Already });
+        let was_awaited = step.state.unconfirmed_halts.remove(&(package.clone(), node));
+        return Ok(if before.is_some() || was_awaited { Reply::Done } else { Reply::Already });
     };
     if !entry.definition.nodes.contains(&name) {
         return Err(Rejected::NodeNotListed { package: package.clone(), node: name });
@@ -41,4 +44,17 @@ pub(super) fn report_condition(
         step.record(NewEvent::new(what, why).package(package).node(Some(name)).steps(steps));
     }
     Ok(Reply::Done)
+}
+
+/// Called before a halt. A node starts the resources before it reports them, so the absence of a report proves nothing.
+pub(super) fn await_unreported(state: &mut State, package: &PackageName) {
+    let Some(entry) = state.packages.get(package) else { return };
+    if state.level < Level::FIFTH || entry.desired == Desired::Halted {
+        return;
+    }
+    for &node in state.nodes.keys().filter(|node| !entry.every_node.contains_key(node)) {
+        if Grounds::everywhere(state, node, entry).is_some_and(|grounds| !grounds.yields()) {
+            state.unconfirmed_halts.insert((package.clone(), node));
+        }
+    }
 }

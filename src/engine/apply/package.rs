@@ -227,6 +227,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     step.state.owed_stops.remove(package);
     step.state.evidence.remove(package);
     step.state.displaced.remove(package);
+    step.state.unconfirmed_halts.retain(|(halted, _)| halted != package);
     step.state.maintenance.packages.remove(package);
     if step.state.level >= Level::FOURTH {
         for node in step.state.maintenance.nodes.values_mut() {
@@ -306,6 +307,7 @@ pub(super) fn stop(step: &mut Step, package: &PackageName, scope: &StopScope) ->
 }
 
 fn halt(step: &mut Step, package: &PackageName) -> Result<Reply, Rejected> {
+    super::everywhere::await_unreported(step.state, package);
     let why = format!("stopped everywhere by {}", step.by);
     let cause = step.cause(&why);
     let entry = step.package_mut(package)?;

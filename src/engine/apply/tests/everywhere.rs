@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::engine::everywhere::{LocalHealth, LocalReport, condition};
+use crate::engine::view::package_view;
 
 fn log() -> Log {
     let mut log = Log::three();
@@ -57,4 +58,26 @@ fn reports_require_a_listed_node_and_are_dropped_with_the_session_or_resource() 
     let revision = log.state.packages[&p1()].revision;
     log.say(Command::DefinePackage { definition: package("p1", "10.0.0.100", &[0, 1]), replaces: Some(revision) });
     assert_eq!((is(&log, 1), log.state.packages[&p1()].every_node.len()), (None, 0));
+}
+
+#[test]
+fn from_level_five_a_halt_awaits_the_nodes_that_are_up_and_have_not_reported() {
+    let stopping = |log: &Log| -> Vec<usize> {
+        package_view(&log.state, &p1()).unwrap().nodes.iter().map(|node| node.resources.len()).collect()
+    };
+    let run_and_halt = |log: &mut Log| {
+        log.say(Command::RunPackage { package: p1(), node: None });
+        log.say(Command::StopPackage { package: p1(), scope: StopScope::Everywhere });
+    };
+    let mut log = log();
+    run_and_halt(&mut log);
+    assert_eq!(stopping(&log), [0, 0]);
+    log.say(Command::RaiseLevel { to: Level::FIFTH });
+    run_and_halt(&mut log);
+    assert_eq!(stopping(&log), [1, 1]);
+    log.say(Command::SayCondition { package: p1(), node: log.nodes[1], report: None, steps: Vec::new() });
+    assert_eq!(stopping(&log), [1, 0]);
+    let expire = log.expire(0, &[1, 2], Vec::new());
+    log.say(expire);
+    assert_eq!(stopping(&log), [0, 0]);
 }
