@@ -69,6 +69,12 @@ fn a_removed_node_names_its_secrets_and_erases_them_on_request() {
     expect(run(&bench, "n1", "cluster remove n3"), 0, "Run `pkgctl cluster erase` on n3");
     until_status(&bench, "n3", "Its old store is kept, and with it the CA key");
     expect(run(&bench, "n3", "cluster erase"), 2, "--yes-i-know n3");
+
+    let state = disk.join("var/lib/pkgctl");
+    let unmounted = state.with_extension("unmounted");
+    std::fs::rename(&state, &unmounted).unwrap();
+    expect(run(&bench, "n3", "cluster erase --yes-i-know n3"), 4, "is not mounted");
+    std::fs::rename(&unmounted, &state).unwrap();
     assert_eq!(has_secrets(), [true; 3]);
 
     expect(run(&bench, "n3", "cluster erase --yes-i-know n3"), 0, "n3 has no cluster data");
