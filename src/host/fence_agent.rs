@@ -317,6 +317,7 @@ mod tests {
         let said = run(&agent, "", Duration::from_secs(5), Keep::End).await;
         let FenceSaid::Failed { why } = said else { panic!("{said:?}") };
         assert!(why.contains("timed out") && why.contains("waiting"), "{why}");
+        assert!(!crate::engine::output::hidden(&why).contains("waiting"), "a viewer would see the output: {why}");
         let child: i32 = std::fs::read_to_string(dir.path().join("child")).unwrap().trim().parse().unwrap();
         let gone = || std::fs::read_to_string(format!("/proc/{child}/stat")).map_or(true, |s| s.contains(") Z"));
         let killed = async {

@@ -98,6 +98,30 @@ fn concurrent_joins_all_succeed() {
 }
 
 #[lab]
+fn a_join_survives_changes_of_the_leader_before_and_after_the_admission() {
+    let Some(bench) = founded(&["n1", "n2", "n3", "n4"]) else { return };
+    let member = bench.lab.address("n1").to_string();
+    let until_joined = |served: &Served| bench.until("it joins", || served.output().contains("this node has joined"));
+    let voters = ["n2", "n3"].map(|node| Served::start(&bench, node, &["--join", &member]));
+    for served in &voters {
+        until_joined(served);
+    }
+    bench.until("a failure is tolerated", || bench.cluster()["cluster"]["survives"] == 1);
+    bench.make_leader("n2");
+
+    // n1 forwards the first request to a leader that never answers.
+    let frozen = bench.freeze_role("n2", "agent");
+    let mut served = Served::start(&bench, "n4", &["--join", &member]);
+    bench.wait_for_new_leader("n1", "n2");
+    bench.lab.thaw(&frozen).unwrap();
+    bench.until("n4 is admitted", || bench.try_ctl("n1", &["cluster", "status"]).1.contains("\nn4 "));
+    bench.make_leader("n2");
+    bench.wait_for_all_nodes();
+    until_joined(&served);
+    assert!(served.child.try_wait().unwrap().is_none(), "{}", served.output());
+}
+
+#[lab]
 fn init_creates_nothing_if_the_port_is_in_use() {
     let Some(bench) = Bench::bare(&["n1", "n2"]) else { return };
     // n1's agent is not listening yet, so another process can take its port.
