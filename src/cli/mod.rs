@@ -44,7 +44,7 @@ use self::definitions::{apply, check, edit, init, new, offline, show};
 use self::everyday::{exec, logs, maintenance, reload, rollout, run, status, stop, switch};
 use self::exit::Failed;
 use self::grammar::{Command, CommandLine};
-use self::monitoring::{doctor, history, plan, top, ui};
+use self::monitoring::{doctor, history, plan, plugin, top, ui};
 use self::print::Out;
 use self::testing::{drill, notify, tune};
 use crate::api::types::Status;
@@ -69,7 +69,11 @@ fn parse_or_report(words: impl IntoIterator<Item = OsString>) -> Result<CommandL
             print::set_verbose(line.verbose);
             Ok(line)
         }
-        Err(error) if wants_json(&words) && error.use_stderr() => Err(fail(true, &usage_error(&error))),
+        // To a monitoring system, the usual exit code would mean an outage.
+        Err(error) if has_word(&words, "status") && has_word(&words, "--check") && error.use_stderr() => {
+            Err(plugin::report(&Out::new(has_word(&words, "--json")), &Err(usage_error(&error)), None))
+        }
+        Err(error) if has_word(&words, "--json") && error.use_stderr() => Err(fail(true, &usage_error(&error))),
         Err(error) => error.exit(),
     }
 }
@@ -89,9 +93,9 @@ fn execute(line: CommandLine, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
     result.map_or_else(|failed| fail(json, &failed), |()| ExitCode::SUCCESS)
 }
 
-/// Whether `--json` is present, even if the command line is invalid.
-fn wants_json(words: &[OsString]) -> bool {
-    words.iter().take_while(|word| *word != "--").any(|word| word == "--json")
+/// Whether a word is present, even if the command line is invalid.
+fn has_word(words: &[OsString], wanted: &str) -> bool {
+    words.iter().take_while(|word| *word != "--").any(|word| word == wanted)
 }
 
 /// Converts a clap error to a usage failure with the full text.
@@ -301,7 +305,7 @@ mod tests {
     #[test]
     fn usage_errors_honour_the_json_flag() {
         for (line, json) in [("pkgctl --json x", true), ("pkgctl kv set a -- --json", false), ("pkgctl run", false)] {
-            assert_eq!(wants_json(&words(line)), json, "{line}");
+            assert_eq!(has_word(&words(line), "--json"), json, "{line}");
         }
         let error = Args::try_parse_from(words("pkgctl --json cluster remove")).unwrap_err();
         let failed = usage_error(&error);

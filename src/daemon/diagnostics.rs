@@ -3,23 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::configuration::ConfigFile;
 use crate::api::routes::read_log;
 use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::HostDiagnostics;
-use crate::config::{Config, FILE_LIMIT, Places};
+use crate::blocking;
+use crate::config::{Config, Places};
 use crate::host::secrets;
 use crate::host::units::bond::DROP_IN;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::{Package, Thing, needs};
-use crate::{blocking, bounded};
 
 /// The limit for each part of the report. Any file can be on a filesystem that does not respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,11 +38,17 @@ const UNIT_DIRS: [&str; 5] = [
     "/lib/systemd/system",
 ];
 
-pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
-    let (dirs, config) = ([places.state_dir(), places.log_dir()], places.config_file());
+pub(super) async fn collect(
+    places: &Places,
+    config: Arc<ConfigFile>,
+    registered: SocketAddr,
+    packages: Vec<Package>,
+    logs: bool,
+) -> HostDiagnostics {
+    let dirs = [places.state_dir(), places.log_dir()];
     let (free_bytes, settings, files, logs) = tokio::join!(
         read_with_timeout("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
-        read_with_timeout("agent.toml", move || settings(&config)),
+        read_with_timeout("agent.toml", move || Ok(settings(&config.after_reboot(registered)?))),
         read_with_timeout("the files that packages use", move || Ok(checksums(&packages))),
         async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
     );
@@ -55,9 +64,8 @@ pub(super) async fn collect(places: &Places, packages: Vec<Package>, logs: bool)
 }
 
 /// The notification targets in `agent.toml`, whose URLs and arguments are secret.
-pub(super) async fn notify_settings(places: &Places) -> Option<toml::Value> {
-    let path = places.config_file();
-    let text = read_with_timeout("agent.toml", move || read_config(&path)).await.ok()?;
+pub(super) async fn notify_settings(config: Arc<ConfigFile>) -> Option<toml::Value> {
+    let text = read_with_timeout("agent.toml", move || config.text()).await.ok()?;
     text.parse::<toml::Table>().ok()?.remove("notify")
 }
 
@@ -80,20 +88,7 @@ fn free_bytes(dir: &Path) -> Option<(String, u64)> {
     Some((dir.display().to_string(), filesystem.blocks_available().saturating_mul(filesystem.fragment_size())))
 }
 
-fn read_config(path: &Path) -> io::Result<String> {
-    match bounded::read_text(path, FILE_LIMIT) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        result => result,
-    }
-}
-
-/// Reads the file again instead of using the running configuration, to find errors that would prevent the next start.
-fn settings(path: &Path) -> io::Result<BTreeMap<String, String>> {
-    let config = Config::parse("agent.toml", &read_config(path)?).map_err(|problems| {
-        // The problems quote the file, which can contain secrets.
-        let line = problems.problems.first().map_or(1, |problem| problem.line);
-        io::Error::other(format!("line {line} is invalid, so the node cannot start after a reboot"))
-    })?;
+fn settings(config: &Config) -> BTreeMap<String, String> {
     let targets: BTreeSet<&str> = config.notify.iter().map(|target| target.name.as_str()).collect();
     let settings = [
         ("agent_grace", config.agent_grace.to_string()),
@@ -101,7 +96,7 @@ fn settings(path: &Path) -> io::Result<BTreeMap<String, String>> {
         ("watchdog", if config.watchdog.is_some() { "set" } else { "not set" }.to_owned()),
         ("notify", format!("[{}]", Vec::from_iter(targets).join(", "))),
     ];
-    Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+    settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 /// Checksums of the packages' programs, scripts, OCF agents, units and CA certificates, and of the files below `/etc`

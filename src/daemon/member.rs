@@ -93,6 +93,7 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
     let links = member.as_ref().map(|member| member.links.clone()).unwrap_or_else(|| start.config.links.clone());
     // Force-standalone registers this one, because the nodes may have been renumbered.
     let configured_address = start.listen;
+    let registered_address = member.as_ref().map_or(start.listen, |member| member.address);
     let ignored_settings = member.and_then(|member| keep_registered_address(&mut start, &member));
     let link = keeper_link::open(KeeperStart {
         places: start.places.clone(),
@@ -101,9 +102,7 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
         watchdog: start.config.watchdog.clone().map(|path| (path, start.config.watchdog_timeout)),
         start: start.start_keeper,
     });
-    let grace = start.config.agent_grace.duration();
-    let platform =
-        HostPlatform::new(start.places.clone(), start.systemd.clone(), figures.clone(), targets.clone(), grace);
+    let platform = HostPlatform::new(&start, registered_address, figures.clone(), targets.clone());
     platform.warnings.set(Topic::Configuration, start.config_problem.clone().or(ignored_settings));
     let (name, address, rules) = (start.name.clone(), start.listen, Rules::ALL);
     let (peers_too, link_too) = (peers.clone(), link.clone());
@@ -143,10 +142,14 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
     for address in links {
         match Listener::bind(address) {
             Ok(link) => tasks.essential("link listener", serve(link)),
-            Err(error) => tracing::warn!("{error}; until the agent restarts, only leases use this address in `links`"),
+            Err(error) => {
+                let text =
+                    format!("{error}; until this node's agent restarts, only leases use this address in `links`");
+                agent.platform.warnings.set(Topic::Listener(address), Some(text));
+            }
         }
     }
-    plain::serve(&mut tasks, &start, &agent);
+    plain::serve(&mut tasks, &start, &agent, &agent.platform.warnings);
     track_connections(&mut tasks, agent.clone(), peers_too.clone(), received);
     start_reporting(&mut tasks, &start, &agent, figures, targets);
     start.systemd.ready();

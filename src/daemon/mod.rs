@@ -47,6 +47,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use tracing_subscriber::EnvFilter;
 
+use self::configuration::ConfigFile;
 use self::local_api::LocalApi;
 use crate::config::http::HttpOptions;
 use crate::config::{Config, PORT_DEFAULT, Places};
@@ -81,6 +82,7 @@ struct DiskFailed(String);
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
     places: Places,
+    config_file: Arc<ConfigFile>,
     config: Config,
     http: HttpOptions,
     /// Set if agent.toml is invalid, and the last valid one is in use.
@@ -167,8 +169,12 @@ fn exit_with_parent(parent: i32) -> Result<()> {
 fn prepare(options: &Options) -> Result<Start> {
     options.with_parent.map_or(Ok(()), exit_with_parent)?;
     let places = Places::under(options.root.as_deref());
-    let config_file = options.config.clone().unwrap_or_else(|| places.config_file());
-    let mut loaded = configuration::load(&places, &config_file, options.config.is_some())?;
+    let config_file = Arc::new(ConfigFile {
+        path: options.config.clone().unwrap_or_else(|| places.config_file()),
+        is_required: options.config.is_some(),
+        listen_override: options.listen,
+    });
+    let mut loaded = configuration::load(&places, &config_file)?;
     let config = std::mem::take(&mut loaded.config);
     log_to_stderr(&config.log);
     let name = match options.name.clone().or_else(|| config.name.clone()) {
@@ -179,7 +185,7 @@ fn prepare(options: &Options) -> Result<Start> {
         bail!(
             "no listen address is configured: add `listen = \"ADDRESS:{PORT_DEFAULT}\"` with this node's own address \
              to {}",
-            config_file.display()
+            config_file.path.display()
         );
     };
     own_directories(&places)?;
@@ -187,6 +193,7 @@ fn prepare(options: &Options) -> Result<Start> {
     loaded.remember(&places);
     Ok(Start {
         places,
+        config_file,
         config,
         http: loaded.http,
         config_problem: loaded.problem,

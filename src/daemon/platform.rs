@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 
+use super::Start;
+use super::configuration::ConfigFile;
 use super::diagnostics;
 use super::history::{self, HISTORY_DIR};
 use super::logs::PackageLogs;
@@ -60,6 +62,9 @@ const STATE_MODE: u32 = 0o1755;
 pub(super) struct HostPlatform {
     clock: Arc<Clock>,
     places: Places,
+    config_file: Arc<ConfigFile>,
+    /// Where the other members expect this node.
+    registered_address: SocketAddr,
     systemd: Arc<Systemd>,
     services: Arc<Services>,
     inspector: Arc<HostInspector>,
@@ -75,13 +80,8 @@ pub(super) struct HostPlatform {
 }
 
 impl HostPlatform {
-    pub(super) fn new(
-        places: Places,
-        systemd: Arc<Systemd>,
-        figures: Figures,
-        notify: Arc<[Target]>,
-        agent_grace: Duration,
-    ) -> Self {
+    pub(super) fn new(start: &Start, registered_address: SocketAddr, figures: Figures, notify: Arc<[Target]>) -> Self {
+        let places = start.places.clone();
         let services = Arc::new(Services::owned_by(&places.state_dir()));
         let inspector = Arc::new(HostInspector::new(&places.run_dir(), &places.state_dir(), services.clone()));
         let (clock, logs, measuring) = (Arc::new(Clock::start()), PackageLogs::start(), Arc::default());
@@ -89,7 +89,9 @@ impl HostPlatform {
         Self {
             clock,
             places,
-            systemd,
+            config_file: start.config_file.clone(),
+            registered_address,
+            systemd: start.systemd.clone(),
             services,
             inspector,
             logs,
@@ -98,7 +100,7 @@ impl HostPlatform {
             measuring,
             figures,
             notify,
-            agent_grace,
+            agent_grace: start.config.agent_grace.duration(),
             warnings: Warnings::default(),
         }
     }
@@ -279,11 +281,11 @@ impl Platform for HostPlatform {
     }
 
     async fn diagnose(&self, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
-        diagnostics::collect(&self.places, packages, logs).await
+        diagnostics::collect(&self.places, self.config_file.clone(), self.registered_address, packages, logs).await
     }
 
     async fn sensitive_settings(&self) -> Vec<toml::Value> {
-        diagnostics::notify_settings(&self.places).await.into_iter().collect()
+        diagnostics::notify_settings(self.config_file.clone()).await.into_iter().collect()
     }
 
     async fn sensitive_files(&self, paths: Vec<String>) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! The current problems of the agent's background tasks, for `status` and the agent's log.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -10,6 +11,8 @@ pub(super) enum Topic {
     Sending,
     CaRotation,
     Configuration,
+    /// This address cannot be bound.
+    Listener(SocketAddr),
     /// The task with this name has crashed.
     Crash(&'static str),
 }

@@ -17,13 +17,15 @@ fn a_viewer_gets_nagios_states_and_a_reboot_is_allowed_only_if_it_is_safe() {
     let check = |package: &[&str]| remote(&bench, &viewer, &[&["status", "--check"], package].concat());
     expect(check(&["testpkg1"]), 0, "PKGCTL OK - package 'testpkg1' is running | nodes_up=3;;;0;3");
     expect(check(&["absent"]), 3, "PKGCTL UNKNOWN - ");
+    expect(check(&["--mistyped"]), 3, "PKGCTL UNKNOWN - unexpected argument '--mistyped'");
 
     let file = bench.lab.place("n3").disk.join("etc/pkgctl/agent.toml");
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, "unknown = 1").unwrap();
+    expect(run(&bench, "n1", "node drain n3 --reboot-safe"), 4, "line 1 is invalid");
     bench.terminate_role("n3", "agent");
     until_status(&bench, "n3", "last valid");
-    expect(run(&bench, "n3", "node drain n3 --reboot-safe"), 4, "will not start after a reboot");
+    expect(run(&bench, "n3", "node drain n3 --reboot-safe"), 4, "cannot start after a reboot");
     fs::remove_file(file).unwrap();
 
     expect(run(&bench, "n1", "node drain n1 --reboot-safe"), 0, "you can shut down n1");
@@ -87,6 +89,18 @@ fn an_agent_that_restarts_with_an_invalid_file_keeps_the_packages_but_closes_its
     until_status(&bench, "n1", "agent.toml has changed (listen)");
     expect(run(&bench, "n1", "doctor"), 1, "unreachable after a reboot");
     assert_eq!(run(&bench, "n1", &format!("--endpoint {address}:7420 status")).0, 0);
+
+    fs::write(&file, format!("{valid}status_listen = '192.0.2.7:7431'\n")).unwrap();
+    bench.terminate_role("n1", "agent");
+    let unbound = "cannot listen on 192.0.2.7:7431 (`status_listen`)";
+    bench.until(
+        "the plugin warns",
+        || matches!(run(&bench, "n1", "status --check"), (1, text) if text.contains(unbound)),
+    );
+    assert!(
+        bench.lab.run_in("n1", &["ip", "address", "add", "192.0.2.7/32", "dev", "lo"], PATIENCE).unwrap().success()
+    );
+    bench.until("the warning ends", || !run(&bench, "n1", "status --check").1.contains(unbound));
 
     fs::write(&file, valid).unwrap();
     bench.terminate_role("n1", "agent");

@@ -30,7 +30,7 @@ pub struct HostDiagnostics {
     pub keeper_version: Option<String>,
     /// Available bytes on the filesystems of pkgctl's directories, by directory.
     pub free_bytes: BTreeMap<String, u64>,
-    /// The settings in `agent.toml` that should be the same on all nodes.
+    /// The settings in `agent.toml` that should be the same on all nodes. Empty if the file is unusable; `errors` has the cause.
     pub settings: BTreeMap<String, String>,
     /// Checksums of the files that the node's packages use, by path or unit name.
     pub files: BTreeMap<String, String>,

@@ -238,8 +238,8 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
 /// Drains a node, and waits for the packages that can move.
 pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain, reboot_safe: bool) -> Result<(), Failed> {
     let node = &verb.node;
-    if reboot_safe && let (_, Some(why)) = reboot::assess(client, node).await? {
-        return Err(Failed::rejected(format!("{why}; nothing was changed")));
+    if reboot_safe {
+        reboot::preflight(client, node).await?;
     }
     let query = if verb.force { "?force=true" } else { "" };
     let request = TermRequest { for_ms: verb.time.map(|time| time.0) };

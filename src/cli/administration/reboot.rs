@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::api::types::Status;
-use crate::api::types::warning::WarningKind;
+use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::cli::client::Client;
+use crate::cli::everyday::status::fetch_with;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::view::{PackageView, StateWord};
@@ -18,21 +19,41 @@ struct Risks {
     shutdown_risks: Option<BTreeMap<NodeName, String>>,
 }
 
-/// The status, and why the node cannot be shut down even if it is empty.
-pub(super) async fn assess(client: &Client, node: &NodeName) -> Result<(Status, Option<String>), Failed> {
-    let json: serde_json::Value = client.get("/v1/status").await?;
-    let unreadable = |error| Failed::outcome(format!("cannot parse the agent's status: {error}"));
-    let risk = match Risks::deserialize(&json).map_err(unreadable)?.shutdown_risks {
+/// Checks a node before it is drained.
+pub(super) async fn preflight(client: &Client, node: &NodeName) -> Result<(), Failed> {
+    let (status, mut risk) = assess(client, node).await?;
+    let mut members = status.cluster.iter().flat_map(|cluster| &cluster.nodes);
+    let is_up = members.any(|member| member.name == *node && member.session.is_some() && !member.silent);
+    if risk.is_none() && (is_up || status.node == *node) {
+        let reports: Vec<NodeDiagnostics> = client.get("/v1/diagnostics").await?;
+        risk = reports.into_iter().find(|report| report.node == *node).and_then(configuration_risk);
+    }
+    risk.map_or(Ok(()), |why| Err(Failed::rejected(format!("{why}; nothing was changed"))))
+}
+
+/// Why the node may not return with the agent.toml that it has now.
+fn configuration_risk(NodeDiagnostics { node, host, error, .. }: NodeDiagnostics) -> Option<String> {
+    match host {
+        Some(host) if host.settings.is_empty() => {
+            Some(format!("{node} cannot be shut down: it {}; correct the file on {node}", host.errors.join(", and ")))
+        }
+        Some(_) => None,
+        None => Some(format!(
+            "cannot check agent.toml on {node}: {}; see `systemctl status pkgctl-agent` there",
+            error.unwrap_or_default()
+        )),
+    }
+}
+
+/// The status, and why the cluster needs the node even if it is empty.
+async fn assess(client: &Client, node: &NodeName) -> Result<(Status, Option<String>), Failed> {
+    let (status, Risks { shutdown_risks }) = fetch_with(client).await?;
+    let risk = match shutdown_risks {
         Some(risks) => risks.get(node).map(|why| format!("{node} cannot be shut down: {why}; see `pkgctl status`")),
         None => Some(format!(
             "cannot tell whether quorum depends on {node}: no leader is reachable, or the agent is too old"
         )),
     };
-    let status = Status::deserialize(&json).map_err(unreadable)?;
-    // Only the node's own agent has this warning.
-    let mut warnings = status.cluster.iter().filter(|_| status.node == *node).flat_map(|cluster| &cluster.warnings);
-    let invalid = warnings.find(|warning| WarningKind::of(warning) == Some(WarningKind::InvalidConfiguration));
-    let risk = risk.or(invalid.map(|warning| format!("{node} cannot be shut down: {warning}")));
     Ok((status, risk))
 }
 

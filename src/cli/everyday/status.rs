@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use clap::Parser;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::api::local::LivePackage;
 use crate::api::types::keep_running::StatusJson;
@@ -62,9 +63,15 @@ async fn fetch(client: &Client) -> Result<(Status, Vec<LivePackage>), Failed> {
         #[serde(default)]
         live: Vec<LivePackage>,
     }
+    let (status, Live { live }) = fetch_with(client).await?;
+    Ok((status, live))
+}
+
+/// The status, and the fields `T` of the same response, which the released type lacks.
+pub(in crate::cli) async fn fetch_with<T: DeserializeOwned>(client: &Client) -> Result<(Status, T), Failed> {
     let json: serde_json::Value = client.get("/v1/status").await?;
     let unreadable = |error| Failed::outcome(format!("cannot parse the agent's status: {error}"));
-    Ok((Status::deserialize(&json).map_err(unreadable)?, Live::deserialize(&json).map_err(unreadable)?.live))
+    Ok((Status::deserialize(&json).map_err(unreadable)?, T::deserialize(&json).map_err(unreadable)?))
 }
 
 fn live_packages(out: &Out, status: &Status, live: &[LivePackage]) {

@@ -26,6 +26,7 @@ pub use client::{ANSWER_TIME_MAX, CONNECT_TIME_MAX, Call, Endpoint, HttpError, H
 pub use hyper::Method;
 pub(crate) use login::Login;
 pub use plain::serve_plain;
+pub(crate) use plain::{bind_with_retry, serve_plain_on};
 pub use server::{serve_stream, serve_unix};
 pub use unix::{ApiSocket, GROUP, SocketError};
 

@@ -23,7 +23,13 @@ const BIND_PAUSE: Duration = Duration::from_secs(5);
 /// Serves until the future is dropped, which closes every connection. A failed bind is retried and is not fatal,
 /// because packages do not depend on this port.
 pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
-    let listener = bind_with_retry(address).await;
+    let listener =
+        bind_with_retry(address, |error| tracing::error!("cannot listen on {address}: {error}; retrying")).await;
+    serve_plain_on(listener, router).await;
+}
+
+/// [`serve_plain`] on a bound socket.
+pub(crate) async fn serve_plain_on(listener: TcpListener, router: axum::Router) {
     let (mut open, sources) = (JoinSet::new(), SourceLimit::new(PER_SOURCE_MAX));
     loop {
         tokio::select! {
@@ -43,8 +49,9 @@ pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
     }
 }
 
-async fn bind_with_retry(address: SocketAddr) -> TcpListener {
-    let mut is_logged = false;
+/// Retries until the bind succeeds. `report` receives the first failure.
+pub(crate) async fn bind_with_retry(address: SocketAddr, report: impl FnOnce(io::Error)) -> TcpListener {
+    let mut report = Some(report);
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
@@ -55,10 +62,8 @@ async fn bind_with_retry(address: SocketAddr) -> TcpListener {
                 return listener;
             }
             Err(e) => {
-                if !std::mem::replace(&mut is_logged, true) {
-                    tracing::error!(
-                        "cannot listen on {address} (http_listen or status_listen): {e}; retrying every 5 s"
-                    );
+                if let Some(report) = report.take() {
+                    report(e);
                 }
                 sleep(BIND_PAUSE).await;
             }
