@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::PlotError;
-use super::roles::{Roles, Wanted, acts_on, assemble, lease};
+use super::roles::{Roles, Wanted, acts_on, assemble, lease, state_at};
 use crate::machine::power::Part;
 use crate::storm::fault::{self, Direction};
 use crate::wire;
@@ -50,7 +50,10 @@ pub async fn deaf(world: &Arc<World>) -> Result<(), PlotError> {
 
 /// Waits until another machine runs the package, and calls `against` twice per ttl meanwhile.
 async fn taken_over(world: &World, roles: &Roles, against: impl Fn(usize)) -> Result<(), PlotError> {
-    let (begun, within) = (now(), lease(world, 10_000) + TAKEOVER_MARGIN);
+    // With `--tunes`, the leases may be longer than those of the initial profile.
+    let longest = state_at(&roles.leader).and_then(|state| state.sessions.values().map(|it| it.ttl.duration()).max());
+    let within = 10 * lease(world, 1_000).max(longest.unwrap_or_default()) + TAKEOVER_MARGIN;
+    let begun = now();
     for nth in 0.. {
         if acts_on(world, &roles.subject, |machine| machine != roles.owner.index) {
             break;
