@@ -155,12 +155,10 @@ async fn erase_secrets(passive: PassiveNode, by: String) -> Result<Json<Erased>,
     let places = passive.start.places.clone();
     // Read again, because a join may just have created a new store.
     let removed = Record::read(&places.state_dir()).map_err(|e| internal(&e))?;
-    let was_removed = removed.is_some();
-    let erased = erase::erase(places.clone(), removed, by).await?;
     // An empty directory may be the mount point of the real one, and a store without a record may be a member's.
-    if !was_removed && (!erased.changed || erase::has_store(&places)) {
+    if removed.is_none() {
         let text = format!(
-            "cannot verify that this node has no cluster data: {} has no record of a removal. If its filesystem is not \
+            "nothing was erased, because {} has no record of a removal. If its filesystem is not \
              mounted, mount it, restart the agent and run the command again. Otherwise stop pkgctl, and delete that \
              directory and {} manually",
             places.state_dir().display(),
@@ -168,7 +166,7 @@ async fn erase_secrets(passive: PassiveNode, by: String) -> Result<Json<Erased>,
         );
         return Err(ApiError::conflict(text));
     }
-    Ok(erased)
+    erase::erase(places, removed, by).await
 }
 
 async fn outside_any_cluster(State(passive): State<PassiveNode>) -> impl IntoResponse {

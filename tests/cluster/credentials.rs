@@ -74,6 +74,12 @@ fn a_removed_node_names_its_secrets_and_erases_them_on_request() {
     let unmounted = state.with_extension("unmounted");
     std::fs::rename(&state, &unmounted).unwrap();
     expect(run(&bench, "n3", "cluster erase --yes-i-know n3"), 4, "is not mounted");
+    // An archive alone does not show that the last membership has ended.
+    let archive = state.join("removed/earlier");
+    std::fs::create_dir_all(&archive).unwrap();
+    expect(run(&bench, "n3", "cluster erase --yes-i-know n3"), 4, "nothing was erased");
+    assert!(archive.exists());
+    std::fs::remove_dir_all(&state).unwrap();
     std::fs::rename(&unmounted, &state).unwrap();
     assert_eq!(has_secrets(), [true; 3]);
 
