@@ -125,7 +125,8 @@ fn a_halt_waits_for_the_every_node_resources() {
     bench.ctl("n1", &["run", "app"]);
     bench.until("the standby's proxy runs", || pid(&bench, "n2", "1002").is_some());
     bench.lab.cut("n2", pkgctl::lab::Direction::Both).unwrap();
-    expect(bench.try_ctl("n1", &["halt", "app"]), 0, "still run there stop when it reconnects");
+    bench.ctl("n1", &["stop", "app", "--node", "n2", "--no-wait"]);
+    expect(bench.try_ctl("n1", &["halt", "app"]), 0, "n2 is down; any every-node resources that still run there");
     bench.lab.heal("n2").unwrap();
     bench.until("the standby's proxy has stopped", || pid(&bench, "n2", "1002").is_none());
 }

@@ -3,7 +3,7 @@
 use clap::Parser;
 
 use crate::api::routes::WithEffects;
-use crate::api::types::{StopRequest, Stopped};
+use crate::api::types::{Status, StopRequest, Stopped};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::follow::{GoalStatus, is_owned_since, owner_name};
@@ -71,10 +71,12 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
         .await?;
     if scope == StopScope::Everywhere && view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
         // They need no lease, so they outlast a partition.
-        for node in view.nodes.iter().filter(|node| is_only_down(node)) {
+        let status: Status = client.get("/v1/status").await?;
+        let down = status.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| node.session.is_none());
+        for node in down.filter(|node| view.nodes.iter().any(|listed| listed.name == node.name)) {
             out.warn(&format!(
-                "{} {}; any every-node resources that still run there stop when it reconnects",
-                node.name, node.why
+                "{} is down; any every-node resources that still run there stop when it reconnects",
+                node.name
             ));
         }
     }
@@ -82,16 +84,12 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
     Ok(())
 }
 
-fn is_only_down(node: &NodeView) -> bool {
-    node.permitted && !node.eligible && node.since.is_some()
-}
-
 /// `stays_down`: the planner has predicted that no node takes over.
 fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_down: bool) -> GoalStatus {
     let name = &view.name;
     let again = format!("`pkgctl run {name}` starts it again");
     // A standby that is only down may return in time.
-    let may_take_over = |node: &NodeView| node.eligible || is_only_down(node);
+    let may_take_over = |node: &NodeView| node.eligible || (node.permitted && node.since.is_some());
     let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
