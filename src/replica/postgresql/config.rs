@@ -107,6 +107,9 @@ impl Postgresql {
             Start::Replica | Start::Primary => &["restore_command=", "recovery_target_timeline=latest"],
             Start::Candidate => &["restore_command=", "recovery_target_timeline=latest", "recovery_min_apply_delay=0"],
             Start::FromArchive(_) | Start::Seed => &[],
+            Start::Isolated if self.slots_need_hot_standby() => {
+                &["restore_command=", "recovery_target_timeline=current"]
+            }
             Start::Isolated => &["restore_command=", "recovery_target_timeline=current", "hot_standby=off"],
             Start::Restore => &[
                 "recovery_target_action=promote",

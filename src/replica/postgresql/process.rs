@@ -110,9 +110,13 @@ impl Postgresql {
 
     /// Starts a replica that replays only its own WAL, and waits until its recovery has begun.
     pub(super) async fn start_isolated(&mut self, orders: &Orders) -> Result<()> {
+        let is_hot = self.slots_need_hot_standby();
         self.start_server(orders, Start::Isolated).await?;
         while self.site.directory.lock_file().get(7).is_none_or(|status| status != "standby") {
-            self.is_server_ready()?;
+            // A hot standby never reports that status, and may accept no sessions until it is promoted.
+            if self.is_server_ready()? || (is_hot && self.server()?.has_settled()) {
+                break;
+            }
             sleep(SOON).await;
         }
         Ok(())

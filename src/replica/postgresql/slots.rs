@@ -13,6 +13,7 @@ use super::sql::QUICK;
 use crate::engine::replication::{Orders, SLOT_PREFIX, SyncState, slot_name};
 use crate::replica::controller::log;
 
+const STANDBY_DECODING_SINCE: u32 = 16;
 const FAILOVER_SLOTS_SINCE: u32 = 17;
 /// A column for the status queries. Whole rows are used because the columns depend on the version.
 pub(super) const SLOTS: &str = "(SELECT coalesce(jsonb_agg(slot ORDER BY slot_name), '[]') FROM
@@ -101,6 +102,12 @@ impl Postgresql {
             self.server()?.execute(&statement, QUICK).await?;
         }
         Ok(())
+    }
+
+    /// A replica with a logical slot refuses to start with `hot_standby=off`. Any slot that pkgctl did not create may be logical.
+    pub(super) fn slots_need_hot_standby(&self) -> bool {
+        let slots = names(&self.site.directory.data.join("pg_replslot"));
+        self.site.version >= STANDBY_DECODING_SINCE && slots.iter().any(|name| !name.starts_with(SLOT_PREFIX))
     }
 
     /// On a replica, the slots of a former primary would retain WAL for ever, and block the synchronization of their successors.

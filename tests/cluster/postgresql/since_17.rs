@@ -7,7 +7,8 @@ use std::process::Command;
 use pkgctl::lab::{Database, Moment};
 use serde_json::json;
 
-use super::{Pair, copy, installed};
+use super::{Pair, copy, installed, until_copy};
+use crate::updates::expect;
 
 fn is_recent(database: &Database) -> bool {
     let settings = Command::new(database.program("postgres")).arg("--describe-config").output().unwrap();
@@ -71,4 +72,20 @@ fn failover_slots_miss_no_change_and_alter_system_is_not_needed() {
     consumer.read(&pair, "n1");
     missed.retain(|write| write.id > since.0 && !consumer.0.borrow().contains(&write.id));
     assert!(missed.is_empty(), "{missed:?}");
+}
+
+#[lab]
+fn a_former_primary_with_a_logical_slot_can_be_the_seed() {
+    if !installed().is_some_and(|database| is_recent(&database)) {
+        return;
+    }
+    let Some(pair) = Pair::new("settings = { wal_level = 'logical' }\n") else { return };
+    pair.sql("n1", "SELECT pg_create_logical_replication_slot('changes', 'test_decoding')").unwrap();
+    pair.sql("n1", "CREATE TABLE before_seed AS SELECT 1").unwrap();
+    pair.halt();
+    expect(pair.ctl("replica seed testpkg1 --from n1 --accept-loss"), 0, "n1");
+    assert!(pair.switch_wal("n1").starts_with("00000002"));
+    let changes = "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL) WHERE data ~ 'before_seed'";
+    assert_eq!(pair.sql("n1", changes).unwrap(), "1");
+    until_copy(&pair.bench, "n2", "replica", "in_sync");
 }

@@ -44,11 +44,12 @@ impl<'a> Administrator<'a> {
                 (last_primary, format!("rm -f main/standby.signal; {START}"))
             }
             Work::Start => (node, format!("OPTIONS=--archive_mode=off; rm -f main/standby.signal; {START}")),
+            // From PostgreSQL 16 on, a logical slot prevents a start with `hot_standby=off`.
             Work::Promotion => (
                 node,
                 format!(
                     "OPTIONS='--archive_mode=off --hot_standby=off --primary_conninfo= --restore_command='
-                     touch main/standby.signal; {START}; pg_ctl promote -D main"
+                     rm -rf main/pg_replslot/*; touch main/standby.signal; {START}; pg_ctl promote -D main"
                 ),
             ),
         };
