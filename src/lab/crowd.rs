@@ -2,7 +2,7 @@
 //! were restarted, and the CPU time that pkgctl used.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Error, Read, Result, Write};
+use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::sync::Mutex;
@@ -19,6 +19,8 @@ use crate::package::{PackageName, parse};
 
 /// Number of concurrent requests.
 const CLIENTS: usize = 16;
+/// Saturated cores can cause an election, which leaves the outcome of a request unknown. All requests here are idempotent.
+const ATTEMPTS: usize = 3;
 /// Timeout of an API request.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 /// Addresses used per /24, avoiding .0 and .255.
@@ -149,6 +151,16 @@ impl<'l> Crowd<'l> {
     }
 
     fn ask(&self, node: &str, method: &str, path: &str, body: &str) -> Result<String> {
+        for _ in 1..ATTEMPTS {
+            match self.ask_once(node, method, path, body) {
+                Err(error) if error.kind() == ErrorKind::TimedOut => {}
+                result => return result,
+            }
+        }
+        self.ask_once(node, method, path, body)
+    }
+
+    fn ask_once(&self, node: &str, method: &str, path: &str, body: &str) -> Result<String> {
         let mut stream = UnixStream::connect(self.lab.place(node).disk.join("run/pkgctl/api.sock"))?;
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
         let length = body.len();
@@ -159,10 +171,12 @@ impl<'l> Crowd<'l> {
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         let (head, answer) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
-        match head.split(' ').nth(1) {
-            Some("200") => Ok(answer.to_owned()),
-            _ => Err(Error::other(format!("{method} {path} on {node}: {response}"))),
-        }
+        let kind = match head.split(' ').nth(1) {
+            Some("200") => return Ok(answer.to_owned()),
+            Some("504") => ErrorKind::TimedOut,
+            _ => ErrorKind::Other,
+        };
+        Err(Error::new(kind, format!("{method} {path} on {node}: {response}")))
     }
 
     /// Processor time that the node's own processes have used so far: agent, keeper and leashes, not the programs.
