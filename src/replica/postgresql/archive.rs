@@ -245,6 +245,12 @@ impl Archive {
                 if self.has(&name, &directory.join(&name)).await { complete = timeline } else { missing.push(name) }
             }
         }
+        // PostgreSQL never archives the history of a promotion that was made with `archive_mode = off`.
+        let own = history_name(wal.history.timeline);
+        let is_tracked = ["ready", "done"].iter().any(|state| status_file(&directory, &own, state).exists());
+        if !is_tracked && directory.join(&own).exists() && self.fetch(&own).await.is_none() {
+            missing.push(own);
+        }
         // A restore finds the latest timeline only through consecutive history files.
         let ancestors: Vec<u32> = wal.history.timelines_from(0).collect();
         for name in ancestors.iter().rev().skip(1).copied().map(history_name) {

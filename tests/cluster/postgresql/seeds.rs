@@ -123,3 +123,15 @@ fn a_backup_restores_the_current_data_after_interrupted_archiving_and_a_seed() {
     expect(pair.ctl("replica seed testpkg1 --from n1 --accept-loss"), 0, "could not read the WAL archive");
     assert!(pair.switch_wal("n1").starts_with("00000008"));
 }
+
+#[lab]
+fn the_history_of_a_promotion_without_archiving_is_archived_later() {
+    let Some(pair) = pair() else { return };
+    pair.halt();
+    let options = "--archive_mode=off --hot_standby=off --listen_addresses= --primary_conninfo=";
+    pair.shell("n1", &format!("touch main/standby.signal; pg_ctl start -D main -l log -o '{options}'"));
+    pair.shell("n1", "pg_ctl promote -D main; pg_ctl stop -D main");
+    expect(pair.ctl("run testpkg1"), 0, "n1");
+    assert!(pair.switch_wal("n1").starts_with("00000002"));
+    pair.until_archived("00000002.history");
+}
