@@ -350,6 +350,13 @@ impl Bench {
         self.signal_role(node, role, Signal::SIGKILL)
     }
 
+    /// Like [`Self::kill_role`], for a process that may be restarting. Returns whether one was running.
+    pub fn try_kill_role(&self, node: &str, role: &str) -> bool {
+        let mut processes = self.lab.processes(node).unwrap();
+        processes.retain(|p| p.argv.iter().any(|word| word == role) && p.send(Signal::SIGKILL).unwrap());
+        !processes.is_empty()
+    }
+
     pub fn signal_role(&self, node: &str, role: &str, signal: Signal) -> Moment {
         self.send_to_role(node, role, signal);
         Moment::now()

@@ -56,8 +56,9 @@ fn crash_at_each_step(bench: &Bench, nodes: &[&str]) {
     bench.until("the rotation ends", || {
         let Some(step) = step(bench, nodes[0]) else { return false };
         let turn = nodes.iter().find(|node| step.ends_with(&format!(" on {node}")));
-        if let Some(node) = turn.filter(|_| last.replace(step.clone()) != step) {
-            bench.kill_role(node, "agent");
+        // The agent restarts at its turn. If it is absent, the next poll kills its successor.
+        if *last.borrow() != step && turn.is_some_and(|node| bench.try_kill_role(node, "agent")) {
+            last.replace(step.clone());
         }
         step.is_empty()
     });
