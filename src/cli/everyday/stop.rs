@@ -70,18 +70,23 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
         .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
         .await?;
     if scope == StopScope::Everywhere && view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
-        // They need no lease, so they outlast a partition.
-        let status: Status = client.get("/v1/status").await?;
-        let down = status.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| node.session.is_none());
-        for node in down.filter(|node| view.nodes.iter().any(|listed| listed.name == node.name)) {
-            out.warn(&format!(
-                "{} is down; any every-node resources that still run there stop when it reconnects",
-                node.name
-            ));
-        }
+        warn_of_down_nodes(client, out, &view).await;
     }
     out.value(&forced.added_to(view));
     Ok(())
+}
+
+/// Every-node resources need no lease, so they outlast a partition. The halt is complete, so a failed request is only a warning.
+async fn warn_of_down_nodes(client: &Client, out: &Out, view: &PackageView) {
+    let consequence = "any every-node resources that still run there stop when it reconnects";
+    let Ok(status) = client.get::<Status>("/v1/status").await else {
+        out.warn(&format!("cannot check the nodes; if `pkgctl status` shows one as down, {consequence}"));
+        return;
+    };
+    let down = status.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| node.session.is_none());
+    for node in down.filter(|node| view.nodes.iter().any(|listed| listed.name == node.name)) {
+        out.warn(&format!("{} is down; {consequence}", node.name));
+    }
 }
 
 /// `stays_down`: the planner has predicted that no node takes over.
