@@ -154,6 +154,9 @@ impl Postgresql {
 async fn round(site: Installation, may_have_gap: bool) -> Result<()> {
     let archive = Archive::open(site).await?;
     let mut failures = Vec::new();
+    if may_have_gap && archive.is_mode_on {
+        failures.extend(archive.save_untracked_history().await.err());
+    }
     for name in spooled(&archive.spool) {
         failures.extend(archive.store(&name).await.err());
         if failures.len() == FAILURES_MAX {
@@ -171,6 +174,8 @@ pub(super) struct Archive {
     spool: PathBuf,
     store: String,
     fetch: String,
+    /// Also true with `archive_library`, which only the server can use.
+    is_mode_on: bool,
     is_enabled: bool,
 }
 
@@ -178,8 +183,9 @@ impl Archive {
     pub(super) async fn open(site: Installation) -> Result<Self> {
         let store = site.setting("archive_command").await?;
         let fetch = site.setting("restore_command").await?;
-        let is_enabled = site.setting("archive_mode").await? != "off" && !store.is_empty();
-        Ok(Self { spool: site.directory.work.join(SPOOL), site, store, fetch, is_enabled })
+        let is_mode_on = site.setting("archive_mode").await? != "off";
+        let is_enabled = is_mode_on && !store.is_empty();
+        Ok(Self { spool: site.directory.work.join(SPOOL), site, store, fetch, is_mode_on, is_enabled })
     }
 
     /// Many commands refuse a duplicate, which is harmless if the archived file is identical.
@@ -227,6 +233,24 @@ impl Archive {
         both.is_some_and(|(archived, original)| archived.len() as u64 == original.len())
     }
 
+    /// Saves the history files of the latest promotions that were made with `archive_mode = off`. PostgreSQL never archives them.
+    async fn save_untracked_history(&self) -> Result<()> {
+        let Some(wal) = Wal::open(&self.site.directory.data) else { return Ok(()) };
+        let directory = self.site.directory.data.join("pg_wal");
+        let timelines: Vec<u32> = wal.history.timelines_from(0).collect();
+        let is_untracked = |name: &String| {
+            let is_tracked = ["ready", "done"].iter().any(|state| status_file(&directory, name, state).exists());
+            !is_tracked && directory.join(name).exists()
+        };
+        let untracked: Vec<String> = timelines.into_iter().rev().map(history_name).take_while(is_untracked).collect();
+        // Oldest first, so that a retry finds the rest.
+        for name in untracked.iter().rev() {
+            spool(&self.site, name).await?;
+            mark_as_archived(&directory, name)?;
+        }
+        Ok(())
+    }
+
     /// Each primary archives in order, so the search of a timeline ends at its newest archived segment.
     async fn close_gap(&self) -> Result<()> {
         let Some(wal) = Wal::open(&self.site.directory.data) else { return Ok(()) };
@@ -244,12 +268,6 @@ impl Archive {
             if complete != timeline && !status_file(&directory, &name, "ready").exists() {
                 if self.has(&name, &directory.join(&name)).await { complete = timeline } else { missing.push(name) }
             }
-        }
-        // PostgreSQL never archives the history of a promotion that was made with `archive_mode = off`.
-        let own = history_name(wal.history.timeline);
-        let is_tracked = ["ready", "done"].iter().any(|state| status_file(&directory, &own, state).exists());
-        if !is_tracked && directory.join(&own).exists() && self.fetch(&own).await.is_none() {
-            missing.push(own);
         }
         // A restore finds the latest timeline only through consecutive history files.
         let ancestors: Vec<u32> = wal.history.timelines_from(0).collect();

@@ -5,7 +5,7 @@ use std::fs;
 use pkgctl::lab::Database;
 
 use super::tools::archive;
-use super::{NODES, Pair, until_copy};
+use super::{NODES, Pair, copy, until_copy};
 use crate::bench::Bench;
 use crate::updates::expect;
 
@@ -124,14 +124,39 @@ fn a_backup_restores_the_current_data_after_interrupted_archiving_and_a_seed() {
     assert!(pair.switch_wal("n1").starts_with("00000008"));
 }
 
+/// Starts a new timeline on the halted primary.
+fn promote_without_archiving(pair: &Pair) {
+    let options = "--archive_mode=off --hot_standby=off --listen_addresses= --primary_conninfo=";
+    pair.shell("n1", &format!("touch main/standby.signal; pg_ctl start -D main -l log -o '{options}'"));
+    pair.shell("n1", "pg_ctl promote -D main; pg_ctl stop -D main");
+}
+
 #[lab]
 fn the_history_of_a_promotion_without_archiving_is_archived_later() {
     let Some(pair) = pair() else { return };
     pair.halt();
-    let options = "--archive_mode=off --hot_standby=off --listen_addresses= --primary_conninfo=";
-    pair.shell("n1", &format!("touch main/standby.signal; pg_ctl start -D main -l log -o '{options}'"));
-    pair.shell("n1", "pg_ctl promote -D main; pg_ctl stop -D main");
+    promote_without_archiving(&pair);
     expect(pair.ctl("run testpkg1"), 0, "n1");
     assert!(pair.switch_wal("n1").starts_with("00000002"));
     pair.until_archived("00000002.history");
+}
+
+#[lab]
+fn without_restore_command_such_histories_are_reported_until_they_are_archived() {
+    let definition = |bench: &Bench, database: &Database| {
+        let command = format!("test ! -e /run/database/failing && cp %p {}/%f", archive(bench));
+        let settings = format!("[resource.settings]\narchive_mode = 'on'\narchive_command = '{command}'\n");
+        database.definition("testpkg1", &NODES[..2], &settings)
+    };
+    let Some(pair) = Pair::defined_by("vm", |spec| spec, definition) else { return };
+    pair.halt();
+    promote_without_archiving(&pair);
+    promote_without_archiving(&pair);
+    pair.shell("n1", "touch failing");
+    expect(pair.ctl("run testpkg1"), 0, "n1");
+    pair.until_reported("n1", "warnings", "archive_command failed for 00000002.history");
+    pair.shell("n1", "rm failing");
+    pair.until_archived("00000002.history");
+    pair.until_archived("00000003.history");
+    pair.bench.until("the warning ends", || !copy(&pair.bench, "n1")["warnings"].to_string().contains("history"));
 }
