@@ -5,9 +5,6 @@
 //!
 //! Replay recreates a missing file with empty pages, so a file with a new birth time has vanished too. A file that was created and
 //! deleted between two listings is found from the catalog's new rows.
-//!
-//! After a restore of the data directory, the last listing is that of another copy. Its files all have other birth times, and replay
-//! may not have created or extended some relations yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,7 +20,6 @@ use super::directory::{Directory, birth_time, names, remove, replace};
 use super::installation::Installation;
 use super::locations;
 use super::sql::{Link, QUICK};
-use crate::engine::replication::CopyId;
 
 /// In the work directory.
 const INVENTORY: &str = "relations";
@@ -38,9 +34,6 @@ type Inventory = BTreeMap<String, Listing>;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Listing {
-    /// The copy that was listed.
-    #[serde(default)]
-    copy: Option<CopyId>,
     /// Of `PG_VERSION`. It changes if replay copies a whole database again, which renews every file.
     version_born: Option<u128>,
     /// The birth time by file name, or 0 if it is unknown.
@@ -62,16 +55,8 @@ struct Checked {
 impl Listing {
     fn vanished_since(&self, known: &Self) -> BTreeSet<String> {
         let is_renewed = self.version_born.is_some() && self.version_born != known.version_born;
-        let is_other_copy = self.is_other_copy_than(known);
-        let is_gone = |file: &str, born| match self.files.get(file) {
-            Some(current) => current != born && !is_renewed && !is_other_copy,
-            None => !(is_other_copy && is_later_segment(file)),
-        };
+        let is_gone = |file: &str, born| self.files.get(file).is_none_or(|current| current != born && !is_renewed);
         known.files.iter().filter(|(file, born)| is_gone(file, *born)).map(|(file, _)| file.clone()).collect()
-    }
-
-    fn is_other_copy_than(&self, known: &Self) -> bool {
-        known.copy.is_some_and(|copy| Some(copy) != self.copy)
     }
 }
 
@@ -98,11 +83,9 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     let oldest_running_xid = link.execute(OLDEST_RUNNING_XID, QUICK).await?.parse()?;
     let directory = site.directory.clone();
     let version = site.version;
-    let read = move || {
-        let known: Inventory = directory.note(INVENTORY).unwrap_or_default();
-        (known, list(&directory.data, version, oldest_running_xid), directory.id())
-    };
-    let (known, mut current, copy) = spawn_blocking(read).await?;
+    let read =
+        move || (directory.note(INVENTORY).unwrap_or_default(), list(&directory.data, version, oldest_running_xid));
+    let (known, mut current): (Inventory, Inventory) = spawn_blocking(read).await?;
     let mut lost = None;
     let mut is_complete = true;
     let unlisted = Listing { checked: known.get("global").and_then(|global| global.checked), ..Listing::default() };
@@ -110,7 +93,6 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     for path in &paths {
         let before = known.get(path).unwrap_or(&unlisted);
         let listing = current.entry(path.clone()).or_default();
-        listing.copy = copy;
         let mut vanished = listing.vanished_since(before);
         let since = before.checked.filter(|since| listing.checked.is_some_and(|now| now.modified != since.modified));
         if since.is_none() && before.checked.is_some() {
@@ -123,17 +105,12 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
         match needed_files(&site.directory.data, link, path, &vanished, since).await {
             Ok(needed) => {
                 vanished = needed;
-                if listing.is_other_copy_than(before) {
-                    // Replay may have created a relation between the listing and the query.
-                    vanished.retain(|file| !site.directory.data.join(path).join(file).exists());
-                }
                 lost = lost.or(vanished.first().map(|file| format!("{path}/{file}\n{}", born(file))));
             }
             // The next call tries again. A database that refuses connections is reported separately.
             Err(_) => {
                 is_complete = false;
                 listing.checked = before.checked;
-                listing.copy = before.copy;
             }
         }
         listing.files.extend(vanished.iter().map(|file| (file.clone(), born(file))));
@@ -166,8 +143,7 @@ fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
         let file = |name: &String| file_number(name).and_then(|_| Some((name.clone(), born(&directory.join(name))?)));
         let files = names(&directory).iter().filter_map(file).collect();
         let checked = Some(Checked { modified, oldest_running_xid, highest_file: 0 });
-        let version_born = born(&directory.join("PG_VERSION"));
-        inventory.insert(path, Listing { copy: None, version_born, files, checked });
+        inventory.insert(path, Listing { version_born: born(&directory.join("PG_VERSION")), files, checked });
     }
     // All databases take their file numbers from one counter.
     let highest =
@@ -182,10 +158,6 @@ fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
 fn file_number(name: &str) -> Option<u32> {
     let (file, segment) = name.split_once('.').unwrap_or((name, "0"));
     segment.parse::<u32>().ok().and(file.parse().ok())
-}
-
-fn is_later_segment(name: &str) -> bool {
-    name.contains('.')
 }
 
 /// The OIDs of the tablespace and the database that a directory belongs to.
@@ -257,24 +229,4 @@ fn is_stored_in(path: &str, file: &str) -> String {
         "relpersistence = 'p' AND relam < 16384 AND pg_relation_filepath(pg_class.oid) = E{} || '/' || {file}",
         literal(path)
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn listing(copy: Option<u64>, files: &[(&str, u128)]) -> Listing {
-        let files = files.iter().map(|(name, born)| ((*name).to_owned(), *born)).collect();
-        Listing { copy: copy.map(CopyId), files, ..Listing::default() }
-    }
-
-    #[test]
-    fn only_a_missing_first_segment_is_suspect_in_another_copy() {
-        let files = [("10", 1), ("11", 1), ("11.1", 1), ("12", 1)];
-        let current = listing(Some(7), &[("10", 1), ("11", 2)]);
-        let vanished = |copy| Vec::from_iter(current.vanished_since(&listing(copy, &files)));
-        assert_eq!(vanished(Some(7)), ["11", "11.1", "12"]);
-        assert_eq!(vanished(None), ["11", "11.1", "12"]);
-        assert_eq!(vanished(Some(8)), ["12"]);
-    }
 }

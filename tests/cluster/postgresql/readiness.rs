@@ -222,31 +222,3 @@ fn deleted_and_reverted_files_never_replace_the_good_copy() {
     a_reverted_tablespace_is_cloned(&pair);
     a_damaged_primary_does_not_rewind_the_good_copy(&pair);
 }
-
-/// Runs a script beside the data directory of n2 while the package is halted.
-fn while_halted(pair: &Pair, script: &str) {
-    pair.halt();
-    pair.shell("n2", script);
-    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
-}
-
-#[lab]
-fn a_restored_directory_catches_up_and_is_cloned_only_if_it_is_incomplete() {
-    let Some(pair) = Pair::new("") else { return };
-    while_halted(&pair, "cp -a main saved");
-    pair.sql("n1", "CREATE TABLE orders AS SELECT 1").unwrap();
-    pair.until_sql("n2", "TABLE orders", "1");
-    let file = listed_file(&pair, "n2", "orders");
-    let clones = pair.clones("n2");
-
-    while_halted(&pair, "rm -r main; mv saved main");
-    pair.is_whole_with("n1");
-    pair.move_to("n2");
-    assert_eq!((pair.clones("n2"), pair.sql("n2", "TABLE orders")), (clones, Ok("1".to_owned())));
-
-    pair.move_to("n1");
-    while_halted(&pair, &format!("mv main original; cp -a original main; rm {file}"));
-    pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
-    pair.is_whole_with("n1");
-    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
-}
