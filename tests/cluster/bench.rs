@@ -352,9 +352,13 @@ impl Bench {
 
     /// Like [`Self::kill_role`], for a process that may be restarting. Returns whether one was running.
     pub fn try_kill_role(&self, node: &str, role: &str) -> bool {
+        self.processes_of_role(node, role).iter().filter(|process| process.send(Signal::SIGKILL).unwrap()).count() > 0
+    }
+
+    fn processes_of_role(&self, node: &str, role: &str) -> Vec<NodeProcess> {
         let mut processes = self.lab.processes(node).unwrap();
-        processes.retain(|p| p.argv.iter().any(|word| word == role) && p.send(Signal::SIGKILL).unwrap());
-        !processes.is_empty()
+        processes.retain(|process| process.argv.iter().any(|word| word == role));
+        processes
     }
 
     pub fn signal_role(&self, node: &str, role: &str, signal: Signal) -> Moment {
@@ -363,10 +367,8 @@ impl Bench {
     }
 
     fn send_to_role(&self, node: &str, role: &str, signal: Signal) -> Vec<NodeProcess> {
-        let processes = self.lab.processes(node).unwrap();
-        let (of_role, others): (Vec<_>, Vec<_>) =
-            processes.into_iter().partition(|p| p.argv.iter().any(|word| word == role));
-        assert!(!of_role.is_empty(), "no {role} on {node}: {others:?}");
+        let of_role = self.processes_of_role(node, role);
+        assert!(!of_role.is_empty(), "no {role} on {node}: {:?}", self.lab.processes(node));
         for process in &of_role {
             process.send(signal).unwrap();
         }
@@ -381,8 +383,7 @@ impl Bench {
 
     /// Sends SIGSTOP to every process with this role on a node, and returns the processes for thawing.
     pub fn freeze_role(&self, node: &str, role: &str) -> Vec<NodeProcess> {
-        let mut processes = self.lab.processes(node).unwrap();
-        processes.retain(|p| p.argv.iter().any(|word| word == role));
+        let processes = self.processes_of_role(node, role);
         assert!(!processes.is_empty(), "no {role} on {node}");
         assert!(processes.iter().all(|process| process.send(Signal::SIGSTOP).unwrap()));
         processes

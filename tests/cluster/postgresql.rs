@@ -11,6 +11,7 @@ mod readers;
 mod readiness;
 mod rebuilds;
 mod replay;
+mod restores;
 mod seeds;
 mod settings;
 mod since_17;

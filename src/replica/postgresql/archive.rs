@@ -113,7 +113,7 @@ impl Postgresql {
         let Some(name) = oldest else { return Ok(()) };
         let archive = Archive::open(self.site.clone()).await?;
         // Otherwise nothing could be verified. If the disk is full, the segment is left to PostgreSQL.
-        if archive.is_enabled && !archive.fetch.is_empty() && spool(&self.site, name).await.is_ok() {
+        if archive.is_enabled() && !archive.fetch.is_empty() && spool(&self.site, name).await.is_ok() {
             mark_as_archived(&wal, name)?;
         }
         Ok(())
@@ -163,7 +163,7 @@ async fn round(site: Installation, may_have_gap: bool) -> Result<()> {
             break;
         }
     }
-    if may_have_gap && archive.is_enabled && !archive.fetch.is_empty() {
+    if may_have_gap && archive.is_enabled() && !archive.fetch.is_empty() {
         failures.extend(archive.close_gap().await.err());
     }
     failures.into_iter().next().map_or(Ok(()), Err)
@@ -176,7 +176,6 @@ pub(super) struct Archive {
     fetch: String,
     /// Also true with `archive_library`, which only the server can use.
     is_mode_on: bool,
-    is_enabled: bool,
 }
 
 impl Archive {
@@ -184,13 +183,16 @@ impl Archive {
         let store = site.setting("archive_command").await?;
         let fetch = site.setting("restore_command").await?;
         let is_mode_on = site.setting("archive_mode").await? != "off";
-        let is_enabled = is_mode_on && !store.is_empty();
-        Ok(Self { spool: site.directory.work.join(SPOOL), site, store, fetch, is_mode_on, is_enabled })
+        Ok(Self { spool: site.directory.work.join(SPOOL), site, store, fetch, is_mode_on })
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.is_mode_on && !self.store.is_empty()
     }
 
     /// Many commands refuse a duplicate, which is harmless if the archived file is identical.
     async fn push(&self, name: &str, path: &Path) -> Result<()> {
-        ensure!(self.is_enabled, "archive_command is not in use");
+        ensure!(self.is_enabled(), "archive_command is not in use");
         let stored = self.run(&self.store, name, path).await;
         let original = tokio::fs::read(path).await?;
         match self.fetch(name).await {

@@ -136,7 +136,7 @@ impl Postgresql {
     /// Notices a member that is no longer a replica. This needs no primary, so it precedes a start after a halt.
     pub(super) async fn detect_manual_promotion(&mut self, orders: &Orders) -> Result<()> {
         let directory = &self.site.directory;
-        let Some(guidance) = self.guidance().filter(|it| it.copy.is_some() && it.copy == directory.id()) else {
+        let Some(guidance) = self.guidance_for_copy() else {
             return Ok(());
         };
         let is_replica = orders.upstream.is_some() && orders.state != Some(SyncState::Stale);

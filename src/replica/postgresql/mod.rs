@@ -162,6 +162,11 @@ impl Postgresql {
         self.shared.inputs.borrow().guidance.clone()
     }
 
+    /// None unless the copy on disk is the one that the log names.
+    fn guidance_for_copy(&self) -> Option<Rc<Guidance>> {
+        self.guidance().filter(|it| it.copy.is_some() && it.copy == self.site.directory.id())
+    }
+
     fn set_activity(&self, activity: Option<String>) {
         self.shared.observe(|seen| seen.activity = activity);
     }

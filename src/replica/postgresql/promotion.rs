@@ -11,16 +11,15 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
+use super::Postgresql;
 use super::directory::names;
 use super::primary::POLL;
 use super::process::Start;
-use super::readiness::find_defect;
 use super::shutdown::RECEIVERS_GRACE;
 use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
 use super::timeline::lsn;
 use super::wal::{Control, Tail, Wal};
-use super::{Postgresql, relations};
 use crate::engine::replication::{Binding, CopyId, Guidance, Orders, Positions, WalEnd};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
@@ -59,11 +58,7 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&mut self, status: Option<&Status>) -> Result<u64> {
-        if let Some(link) = self.server.as_mut().and_then(|server| server.own_link().ok()) {
-            // Only evidence of a loss prevents a promotion.
-            let _ = relations::verify(&self.site, link).await;
-        }
-        if let Some(defect) = find_defect(&self.site).await? {
+        if let Some(defect) = self.find_current_defect().await? {
             bail!("the copy cannot be promoted: {defect}");
         }
         let scanned = self.scan(status.map_or(0, |status| status.replayed)).await?;

@@ -64,6 +64,14 @@ impl Readiness {
 }
 
 impl Postgresql {
+    /// Checks the copy without waiting for the next round. Only evidence of a loss counts, so a failed query is ignored.
+    pub(super) async fn find_current_defect(&mut self) -> Result<Option<Defect>> {
+        if let Some(link) = self.server.as_mut().and_then(|server| server.own_link().ok()) {
+            let _ = relations::verify(&self.site, link).await;
+        }
+        find_defect(&self.site).await
+    }
+
     /// Starts a round if one is due, and reports the result of the last.
     pub(super) fn check_readiness(&mut self) {
         let readiness = &mut self.readiness;

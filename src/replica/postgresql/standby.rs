@@ -15,7 +15,7 @@ use super::slots::{ReplicationSlot, SLOTS};
 use super::timeline::{Obstacle, lsn};
 use super::upstream::RETRY;
 use super::wal::{Control, ControlState};
-use super::{Postgresql, locations, own_files};
+use super::{Postgresql, locations, own_files, relations};
 use crate::engine::replication::{Binding, Content, Orders, Positions, Role, SyncState};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
@@ -248,6 +248,11 @@ impl Postgresql {
             _ => {}
         }
         self.set_obstacle(None);
+        // After a rewind or a clone, the copy lacks only files that the primary lacks too.
+        let is_rebuilt = self.standby.rewinds + self.standby.clones > 0;
+        if orders.dataset.is_some() && !is_rebuilt && self.guidance_for_copy().is_none() {
+            relations::require_all(&self.site.directory)?;
+        }
         // A base backup without a signal file is not meant to roll forward.
         let rolls_forward = state != ControlState::Backup || self.site.directory.data.join("standby.signal").exists();
         let start = if orders.dataset.is_none() && is_member && rolls_forward { Start::Seed } else { Start::Replica };

@@ -86,9 +86,7 @@ pub fn inject(site: &Site, fault: Fault, node: &str, meanwhile: impl FnOnce()) {
             meanwhile();
         }
         Fault::KillAgent => {
-            let all = lab.processes(node).unwrap();
-            let agents = all.iter().filter(|process| process.argv.iter().any(|word| word == "agent"));
-            agents.for_each(|agent| _ = agent.send(Signal::SIGKILL).unwrap());
+            pair.bench.try_kill_role(node, "agent");
             meanwhile();
         }
         Fault::FullDisk => {
