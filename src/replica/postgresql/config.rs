@@ -14,6 +14,8 @@ use super::wal::{Control, ControlState, Wal};
 use crate::engine::replication::{CopyId, Orders, Password, Upstream};
 use crate::replica::tool;
 
+/// In the work directory.
+pub(super) const PASSFILE: &str = "pgpass";
 /// The role that replicas stream, clone and rewind as.
 pub(super) const ROLE: &str = "pkgctl_replication";
 /// Settings that safety or speed depend on. On the command line, they take precedence over every file.
@@ -162,7 +164,7 @@ impl Postgresql {
     /// The connection string for the primary. A `root.crt` of the user's would reject the self-signed certificate.
     pub(super) fn source(&self, upstream: &Upstream) -> String {
         let port = upstream.port.unwrap_or(DEFAULT_PORT);
-        let passfile = connection_value(&self.site.directory.work.join("pgpass").to_string_lossy());
+        let passfile = connection_value(&self.site.directory.work.join(PASSFILE).to_string_lossy());
         format!(
             "host={} port={port} user={ROLE} dbname=postgres passfile={passfile} sslmode=require \
              channel_binding=require gssencmode=disable connect_timeout=2 keepalives_idle=5 keepalives_interval=2 \
@@ -175,7 +177,7 @@ impl Postgresql {
     pub(super) fn take_over(&self, orders: &Orders) -> Result<()> {
         let ours = format!("{ANY_SERVER}:{ROLE}:{}", password(orders)?.stable_part());
         // The package was defined anew, or the cluster was restored, so the marker names an entry of another log.
-        if fs::read_to_string(self.site.directory.work.join("pgpass")).is_ok_and(|old| !old.starts_with(&ours)) {
+        if fs::read_to_string(self.site.directory.work.join(PASSFILE)).is_ok_and(|old| !old.starts_with(&ours)) {
             self.site.directory.remove_marker()?;
         }
         self.maintain_files(orders)
@@ -186,7 +188,7 @@ impl Postgresql {
         if !self.site.directory.work.exists() {
             self.site.directory.create_work_directory()?;
         }
-        replace(&self.site.directory.work.join("pgpass"), passfile_line(orders)?)?;
+        replace(&self.site.directory.work.join(PASSFILE), passfile_line(orders)?)?;
         let start = self.site.directory.config.join("start.conf");
         if start.exists() {
             replace(

@@ -28,8 +28,6 @@ const STAGE: &str = "pgsql_tmp.new";
 const NOTE: &str = "locations";
 /// In the work directory: the identity of each tablespace, so that an emptied or restored one is not taken for the original (R2).
 const IDENTITIES: &str = "tablespaces";
-/// Identifies the data directory in [`IDENTITIES`]. Unlike the marker, this file is never renewed.
-const VERSION: &str = "PG_VERSION";
 /// In the work directory: the modification time that each tablespace was last given. A disk snapshot preserves the identity, but
 /// brings back an earlier time.
 const STAMPS: &str = "tablespace-stamps";
@@ -42,7 +40,7 @@ type Identities = BTreeMap<String, Option<String>>;
 /// Why a copy is not whole.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Defect {
-    #[error("the data directory {} was replaced, so it may be outdated or incomplete", .0.display())]
+    #[error("the data directory {} was replaced or restored, so it may be outdated or incomplete", .0.display())]
     ReplacedData(PathBuf),
     #[error("the WAL directory {} is empty or missing", .0.display())]
     NoWal(PathBuf),
@@ -65,7 +63,7 @@ pub(super) fn links(data: &Path) -> Links {
     tablespaces.chain([WAL.to_owned()]).filter_map(link).collect()
 }
 
-/// Records the locations, and the identities of new directories. A server must have been running on the copy, or be about to.
+/// Records the locations, and the identities of new tablespaces. A server must have been running on the copy, or be about to.
 pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
     let links = links(&directory.data);
     let known: Identities = directory.note(IDENTITIES).unwrap_or_default();
@@ -80,14 +78,12 @@ pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
         };
         identities.extend(entry.map(|entry| (link.clone(), entry)));
     }
-    let data = known.get(VERSION).cloned().flatten().or_else(|| identity(&directory.data.join(VERSION)));
-    identities.insert(VERSION.to_owned(), data);
     directory.write_note(IDENTITIES, &identities)?;
     directory.write_note(NOTE, &links)?;
 
     let known: Stamps = directory.note(STAMPS).unwrap_or_default();
     let mut stamps = Stamps::new();
-    for (link, recorded) in identities.into_iter().filter(|(link, identity)| link != VERSION && identity.is_some()) {
+    for (link, recorded) in identities.into_iter().filter(|(_, identity)| identity.is_some()) {
         let last = known.get(&link).copied();
         let intact = version_directory(&links[&link], version)
             .filter(|found| identity(found) == recorded && (!is_reverted(found, last) || is_in_future(last)));
@@ -116,7 +112,7 @@ fn is_in_future(stamp: Option<SystemTime>) -> bool {
     stamp > Some(SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0 + 1))
 }
 
-/// Accepts the data directory, the tablespaces and the relation files as they are.
+/// Accepts the tablespaces and the relation files as they are.
 pub(super) fn forget_identities(directory: &Directory) -> Result<()> {
     relations::forget(directory)?;
     directory.remove_note(STAMPS)?;
@@ -161,7 +157,8 @@ fn identity(directory: &Path) -> Option<String> {
 pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
     let data = &directory.data;
     // The programs of another major version cannot start the data at all.
-    let is_own_version = fs::read_to_string(data.join(VERSION)).is_ok_and(|text| text.trim().parse() == Ok(version));
+    let is_own_version =
+        fs::read_to_string(data.join("PG_VERSION")).is_ok_and(|text| text.trim().parse() == Ok(version));
     if !is_own_version {
         return None;
     }
@@ -174,9 +171,6 @@ pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
         && !data.join("backup_label").exists()
     {
         return Some(Defect::NoWal(wal));
-    }
-    if known.get(VERSION).is_some_and(|known| known.is_some() && *known != identity(&data.join(VERSION))) {
-        return Some(Defect::ReplacedData(data.clone()));
     }
     let stamps: Stamps = directory.note(STAMPS).unwrap_or_default();
     let check = |(link, location): (String, PathBuf)| match (known.get(&link), version_directory(&location, version)) {
@@ -333,12 +327,6 @@ mod tests {
         directory.write_note(IDENTITIES, &serde_json::json!({"pg_tblspc/1": "0", "pg_tblspc/2": null})).unwrap();
         remember(&directory, 15).unwrap();
         assert_eq!(defect(&directory, 15), Some(Defect::ReplacedTablespace(path("space"))));
-        forget_identities(&directory).unwrap();
-        assert_eq!(defect(&directory, 15), None);
-
-        directory.write_note(IDENTITIES, &serde_json::json!({VERSION: "0", "pg_tblspc/2": null})).unwrap();
-        remember(&directory, 15).unwrap();
-        assert_eq!(defect(&directory, 15), Some(Defect::ReplacedData(path("main"))));
         forget_identities(&directory).unwrap();
         assert_eq!(defect(&directory, 15), None);
     }

@@ -1,6 +1,6 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `locations`, `relations` and `own_files`; `wal` and `timeline` read the log.
+//! - Files: `installation`, `directory`, `origin`, `locations`, `relations` and `own_files`; `wal` and `timeline` read the log.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
@@ -27,6 +27,7 @@ mod inspector;
 mod installation;
 mod locations;
 mod numbering;
+mod origin;
 mod own_files;
 mod primary;
 mod process;
@@ -107,8 +108,6 @@ pub(super) struct Postgresql {
     /// The package's configuration that is in force.
     configuration: Configuration,
     rejection: Option<Rejection>,
-    /// A backup that replaced a member's data has been given a new id.
-    has_invalidated_backup: bool,
     /// The socket of `read_port` until it is served, and until when it reports a usable replica.
     read_socket: Option<OwnedFd>,
     readable_until: Rc<Cell<Option<BootTime>>>,
@@ -149,7 +148,6 @@ impl Postgresql {
             seed_warning: None,
             configuration: settings::accepted(&site.directory),
             rejection: None,
-            has_invalidated_backup: false,
             readable_until: Rc::default(),
             read_socket,
             database,

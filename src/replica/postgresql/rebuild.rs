@@ -17,7 +17,7 @@ use super::sql::{QUICK, Slot};
 use super::timeline::Obstacle;
 use super::upstream::{Probe, RETRY};
 use super::wal::{Control, ControlState};
-use super::{Postgresql, own_files, relations};
+use super::{Postgresql, origin, own_files, relations};
 use crate::engine::LogIndex;
 use crate::engine::backoff::Backoff;
 use crate::engine::replication::{Content, Orders, Rebuild, Upstream};
@@ -121,7 +121,10 @@ impl Postgresql {
         match self.standby.obstacle {
             _ if rebuild.replace || !is_ours || self.defect.is_some() => {}
             // An earlier controller found the evidence. This one uses up the permission, and compares the copies again.
-            None => return Directory::write_marker(&data, rebuild.index),
+            None => {
+                Directory::write_marker(&data, rebuild.index)?;
+                return origin::accept(&self.site.directory);
+            }
             Some(Obstacle::Diverged) if verdict == Verdict::Unreplicated => {
                 log(
                     "the copy has data that the primary lacks and that no failover explains; cloning instead of rewinding",
@@ -196,6 +199,7 @@ impl Postgresql {
         self.run_with_progress(rewind.env("LC_MESSAGES", "C"), &format!("rewinding to {}", upstream.node)).await?;
         directory.mark_as_standby()?;
         Directory::write_marker(&directory.data, rebuilt)?;
+        origin::accept(directory)?;
         directory.end_rewind()?;
         self.standby.rewinds += 1;
         log(&format!("rewound the copy to {}", upstream.node));
@@ -309,6 +313,7 @@ impl Postgresql {
         locations::forget_identities(directory)?;
         layout.map_or(Ok(()), |layout| layout.install(new, &aside, &suffix))?;
         fs::rename(new, data).and_then(|()| sync_parent(data))?;
+        origin::accept(directory)?;
         directory.end_rewind()?;
         directory.set_promoted_by_hand(false)?;
         Ok(Some(aside).filter(|aside| aside.exists()))

@@ -4,7 +4,7 @@
 //! finds it in the catalog. Only vanished files are looked up, so an old gap that every copy shares causes no failover.
 //!
 //! Replay recreates a missing file with empty pages, so a file with a new birth time has vanished too. A file that was created and
-//! deleted between two listings is found from the catalog's new rows. In a copy that an operator has restored, every row is new.
+//! deleted between two listings is found from the catalog's new rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -27,8 +27,6 @@ const INVENTORY: &str = "relations";
 pub(super) const LOST: &str = "pgsql_tmp.lost";
 const DEFAULT_TABLESPACE: u32 = 1663;
 const GLOBAL_TABLESPACE: u32 = 1664;
-/// No transaction is older.
-const FROZEN_XID: u32 = 2;
 const OLDEST_RUNNING_XID: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot()) % 4294967296";
 
 /// The directories of relations, relative to the data directory.
@@ -78,16 +76,6 @@ pub(super) fn lost(data: &Path) -> Option<PathBuf> {
 pub(super) fn forget(directory: &Directory) -> Result<()> {
     directory.remove_note(INVENTORY)?;
     remove(&directory.data.join(LOST))
-}
-
-/// Makes `verify` look for the file of every relation, unless the copy has been listed before.
-pub(super) fn require_all(directory: &Directory) -> Result<()> {
-    if directory.work.join(INVENTORY).exists() {
-        return Ok(());
-    }
-    let checked = Some(Checked { modified: None, oldest_running_xid: FROZEN_XID, highest_file: 0 });
-    directory
-        .write_note(INVENTORY, &Inventory::from([("global".to_owned(), Listing { checked, ..Listing::default() })]))
 }
 
 /// Looks up the files that have vanished since the last call, and records a lost one.

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::config::standby_names;
 use super::directory::Directory;
 use super::installation::TOOL_LIMIT;
+use super::locations::Defect;
 use super::process::{Server, Start};
 use super::readiness::find_defect;
 use super::shutdown::{ARCHIVER_GRACE, RECEIVERS_GRACE};
@@ -15,7 +16,7 @@ use super::slots::{ReplicationSlot, SLOTS};
 use super::timeline::{Obstacle, lsn};
 use super::upstream::RETRY;
 use super::wal::{Control, ControlState};
-use super::{Postgresql, locations, own_files, relations};
+use super::{Postgresql, locations, own_files};
 use crate::engine::replication::{Binding, Content, Orders, Positions, Role, SyncState};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
@@ -107,12 +108,16 @@ impl Postgresql {
             let is_awaited = candidacy.is_some() || orders.min_copies > 1;
             self.shut_down(if is_awaited { RECEIVERS_GRACE } else { ARCHIVER_GRACE }).await?;
         }
-        self.defect = None;
+        let had_defect = self.defect.take().is_some();
         if self.server.is_none() && orders.state.is_some() {
             if orders.is_seed() {
                 locations::forget_identities(&self.site.directory)?;
             }
-            self.defect = find_defect(&self.site).await?;
+            self.defect = self.detect_replacement(orders)?.or(find_defect(&self.site).await?);
+            // The agent would mistake the outdated problem for a failed start.
+            if had_defect && self.defect.is_none() {
+                self.shared.observe(|seen| seen.problem = None);
+            }
             self.detect_manual_promotion(orders).await?;
         }
         let (content, rebuilt) = self.inspect()?;
@@ -189,10 +194,14 @@ impl Postgresql {
             Content::Empty if orders.initialize => self.initialize().await.map(|()| Duration::ZERO),
             Content::Data { dataset, .. } if orders.dataset.is_some_and(|ours| ours != dataset) => Ok(STEADY),
             Content::Data { .. } if let Some(defect) = self.defect.clone() => {
-                self.set_obstacle(Some(Obstacle::Incomplete));
+                self.set_obstacle((!orders.is_seed()).then_some(Obstacle::Incomplete));
                 // The agent gives up on a candidate only if it has no activity.
                 self.set_activity(None);
-                bail!("{defect}; mount the original, or wait for a clone of another in-sync copy")
+                let remedy = match defect {
+                    Defect::ReplacedData(_) => "keep this data with `pkgctl replica seed --accept-loss`",
+                    _ => "mount the original",
+                };
+                bail!("{defect}; {remedy}, or wait for a clone of another in-sync copy")
             }
             Content::Data { id: None, .. } => {
                 Directory::write_marker(&self.site.directory.data, LogIndex(0)).map(|()| Duration::ZERO)
@@ -214,12 +223,8 @@ impl Postgresql {
         let is_restore =
             is_member && (directory.is_restoring() || (orders.dataset.is_none() && directory.requests_recovery()));
         if state == ControlState::Backup && is_member && orders.dataset.is_some() && !is_restore {
-            // A delta restore keeps the marker. With a new id, the copy is no longer in sync (R2).
-            if !std::mem::replace(&mut self.has_invalidated_backup, true) {
-                directory.remove_marker()?;
-                return Ok(Duration::ZERO);
-            }
-            bail!("the data is a restored backup; to keep it, run `pkgctl replica seed` with --accept-loss");
+            // A delta restore keeps the marker. Without it, the copy counts as replaced (R2).
+            return directory.remove_marker().map(|()| Duration::ZERO);
         }
         // A seed that abandons damaged WAL needs a new timeline, and therefore a promotion.
         let abandons_wal = candidacy.is_some()
@@ -248,11 +253,6 @@ impl Postgresql {
             _ => {}
         }
         self.set_obstacle(None);
-        // After a rewind or a clone, the copy lacks only files that the primary lacks too.
-        let is_rebuilt = self.standby.rewinds + self.standby.clones > 0;
-        if orders.dataset.is_some() && !is_rebuilt && self.guidance_for_copy().is_none() {
-            relations::require_all(&self.site.directory)?;
-        }
         // A base backup without a signal file is not meant to roll forward.
         let rolls_forward = state != ControlState::Backup || self.site.directory.data.join("standby.signal").exists();
         let start = if orders.dataset.is_none() && is_member && rolls_forward { Start::Seed } else { Start::Replica };

@@ -1,6 +1,7 @@
 //! Reports a server's configuration and risks every few seconds. It has its own session, so that it delays no pass.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -129,6 +130,11 @@ impl Postgresql {
             .map(|(name, value)| (name, crc32fast::hash(value.unwrap_or_default().as_bytes())))
             .collect();
         details.pending_restart.clone_from(&row.pending_restart);
+        // The server is given the resolved path, and takes a symbolic link in its files for a change.
+        let configured = row.compared.get("data_directory").and_then(|path| fs::canonicalize(path.as_ref()?).ok());
+        if configured.as_ref() == Some(&self.site.directory.data) {
+            details.pending_restart.retain(|name| name != "data_directory");
+        }
         if row.file_error.is_none()
             && self.survey.failure.is_none()
             && self.server.as_ref().is_some_and(|server| server.access.is_current() && !server.must_reload)

@@ -74,7 +74,7 @@ fn a_copy_that_has_lost_a_tablespace_is_never_promoted() {
     pair.until_sql("n2", "TABLE orders", "1");
 
     // A tablespace counts once it has been seen with relations.
-    pair.shell("n2", r#"until grep -q '[0-9]":"' main.pkgctl/tablespaces; do sleep 0.1; done"#);
+    pair.shell("n2", r#"until grep -q ':"' main.pkgctl/tablespaces; do sleep 0.1; done"#);
 
     // The replica's disk is lost together with the primary.
     let controller = bench.freeze_role("n2", "replica-controller");

@@ -1,19 +1,19 @@
-//! An operator restores a copy. It joins only if nothing suggests that it is incomplete.
+//! An operator replaces or restores a copy. It never joins, because it may be incomplete.
 
-use pkgctl::lab::Moment;
+use std::fs;
 
-use super::Pair;
+use pkgctl::lab::{Database, Moment};
+
 use super::readiness::listed_file;
+use super::{Pair, copy, until_copy};
 use crate::updates::expect;
 
 const REPLACE: &str = "cp -a main restored; rm -r main; mv restored main";
 
-/// Runs a script on the replica while the package is halted. Returns whether the copy was rebuilt before it first joined.
-fn is_cloned_after(pair: &Pair, script: &str) -> bool {
-    pair.halt();
-    pair.shell("n2", script);
+/// Starts n2's copy with `start`, and returns whether it was cloned before it first joined.
+fn is_cloned_first(pair: &Pair, start: impl FnOnce()) -> bool {
     let (since, clones) = (Moment::now(), pair.clones("n2"));
-    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
+    start();
     let steps = || {
         let mut events = pair.bench.package()["events"].as_array().cloned().unwrap_or_default();
         events.retain(|event| event["wall"].as_f64() >= Some(since.wall()));
@@ -27,31 +27,58 @@ fn is_cloned_after(pair: &Pair, script: &str) -> bool {
     is_cloned
 }
 
-#[lab]
-fn a_restored_replica_is_never_in_sync_while_it_may_be_incomplete() {
-    let Some(pair) = Pair::new("") else { return };
-    // Without the checkpoint, replay would create the file again.
-    pair.sql("n1", "CREATE TABLE orders AS SELECT 1; CHECKPOINT").unwrap();
-    pair.until_sql("n2", "TABLE orders", "1");
-    let file = listed_file(&pair, "n2", "orders");
+fn is_cloned_after_halt(pair: &Pair, script: &str) -> bool {
+    pair.halt();
+    pair.shell("n2", script);
+    is_cloned_first(pair, || expect(pair.ctl("run testpkg1"), 0, "runs on n1"))
+}
 
-    assert!(is_cloned_after(&pair, REPLACE), "a replaced directory");
-    assert!(pair.log("n2").contains("the data directory /run/database/main was replaced"), "{}", pair.log("n2"));
-    listed_file(&pair, "n2", "orders");
-    assert!(is_cloned_after(&pair, &format!("rm main/pkgctl.id {file}")), "an incomplete restore in place");
-    let new_node = format!("{REPLACE}; rm -r main.pkgctl");
-    assert!(is_cloned_after(&pair, &format!("{new_node} {file}")), "an incomplete restore on a new node");
-    assert!(!is_cloned_after(&pair, &new_node), "a complete restore on a new node");
-    pair.move_to("n2");
-    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
+/// Deletes a file, relative to the parent of the data directory, while n2 is off and its copy is stale.
+fn is_cloned_after_reboot(pair: &Pair, deleted: &str) -> bool {
+    let lab = &pair.bench.lab;
+    lab.power_off("n2").unwrap();
+    until_copy(&pair.bench, "n2", "stopped", "stale");
+    fs::remove_file(Database::directory(lab.place("n2")).with_file_name(deleted)).unwrap();
+    is_cloned_first(pair, || _ = lab.power_on("n2").unwrap())
+}
 
-    // After a move of both copies to new disks, the operator chooses one.
+fn a_seed_keeps_replaced_data(pair: &Pair) {
     pair.halt();
     for node in ["n1", "n2"] {
         pair.shell(node, REPLACE);
     }
     assert_ne!(pair.ctl("run testpkg1").0, 0);
-    pair.until_reported("n2", "problem", "was replaced");
+    pair.until_reported("n2", "problem", "keep this data with `pkgctl replica seed --accept-loss`");
+    pair.bench.until("no node tries to start the package", || pair.ctl("status testpkg1").1.contains("awaiting"));
     expect(pair.ctl("replica seed testpkg1 --from n2 --accept-loss"), 0, "runs on n2");
     pair.is_whole_with("n2");
+}
+
+#[lab]
+fn a_restored_replica_is_cloned_before_it_joins() {
+    let Some(pair) = Pair::new("") else { return };
+    // Without the checkpoint, replay would create the file again.
+    pair.sql("n1", "CREATE TABLE orders AS SELECT 1; CHECKPOINT").unwrap();
+    pair.until_sql("n2", "TABLE orders", "1");
+
+    assert!(is_cloned_after_halt(&pair, REPLACE), "a replaced directory");
+    assert!(is_cloned_after_halt(&pair, "echo 'of-another-copy 0' >main/pkgctl.id"), "a restore in place");
+    assert!(is_cloned_after_halt(&pair, &format!("{REPLACE}; rm -r main.pkgctl")), "a restore on a new node");
+    assert!(is_cloned_after_reboot(&pair, &listed_file(&pair, "n2", "orders")), "a file that was lost while stale");
+    assert!(!is_cloned_after_reboot(&pair, "main.pkgctl/accepted-copy"), "an upgrade from a release without the note");
+
+    // The clone replaces the link's target, and the server's files name the link.
+    let link = "mkdir disk; cp -a main disk; rm -r main; ln -s disk/main main
+        echo \"data_directory = '$PWD/main'\" >>main/postgresql.conf";
+    assert!(is_cloned_after_halt(&pair, link), "a move behind a symbolic link");
+    pair.configure("n2", "max_files_per_process = 900");
+    pair.until_reported("n2", "pending_restart", "max_files_per_process");
+    assert_eq!(copy(&pair.bench, "n2")["pending_restart"], serde_json::json!(["max_files_per_process"]));
+    pair.halt();
+    pair.shell("n2", "rm main; mv disk/main main");
+    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
+    pair.is_whole_with("n1");
+
+    a_seed_keeps_replaced_data(&pair);
+    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
 }

@@ -31,7 +31,8 @@ fn admits_reporter(pair: &Pair, node: &str) -> bool {
 fn drift_is_reported(pair: &Pair) {
     pair.shell("n1", "cp main/pg_hba.conf main/postgresql.conf .; echo 'local all other peer' >>main/pg_hba.conf");
     pair.configure("n1", "random_page_cost = 2\narchive_command = 'true'");
-    for name in ["pg_hba.conf", "random_page_cost", "archive_command"] {
+    // The rules also differed briefly when the client was admitted, so that warning is checked last.
+    for name in ["random_page_cost", "archive_command", "pg_hba.conf"] {
         pair.until_reported("n2", "warnings", name);
         expect(pair.ctl("doctor"), 1, name);
     }
