@@ -197,11 +197,11 @@ impl Postgresql {
                 self.set_obstacle((!orders.is_seed()).then_some(Obstacle::Incomplete));
                 // The agent gives up on a candidate only if it has no activity.
                 self.set_activity(None);
-                let remedy = match defect {
-                    Defect::ReplacedData(_) => "keep this data with `pkgctl replica seed --accept-loss`",
-                    _ => "mount the original",
-                };
-                bail!("{defect}; {remedy}, or wait for a clone of another in-sync copy")
+                ensure!(
+                    !matches!(defect, Defect::ReplacedData(_)),
+                    "{defect}; wait for a clone or, if no copy is in sync, keep this data with `pkgctl replica seed --accept-loss`"
+                );
+                bail!("{defect}; mount the original, or wait for a clone of another in-sync copy")
             }
             Content::Data { id: None, .. } => {
                 Directory::write_marker(&self.site.directory.data, LogIndex(0)).map(|()| Duration::ZERO)
