@@ -60,7 +60,7 @@ pub async fn examine(package: &Package) -> Examination {
         timeout(CHECK_TIMEOUT, examine_need(&need)).await.unwrap_or_else(|_elapsed| late())
     });
     let mut all = Examination::default();
-    let escapes = super::containment::preflight::examine(package);
+    let escapes = super::containment::preflight::examine(package, CHECK_TIMEOUT);
     let (answers, escapes, warnings, gateway) =
         tokio::join!(futures::future::join_all(checks), escapes, network::warnings(package), ping_warning(package));
     for outcome in answers.into_iter().chain([escapes]) {

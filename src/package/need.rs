@@ -82,6 +82,9 @@ pub struct Finding {
 /// Marks a warning in the text, which members of older releases pass on unchanged.
 const WARNING: &str = "warning: ";
 
+/// The key of a warning that a check did not complete. Members of older releases use it for the check of PostgreSQL.
+const INCOMPLETE_KEY: &str = "bin";
+
 /// Marks a finding that only carries an image's ID to the node that compares the IDs.
 const IMAGE_ID: &str = "image ID: ";
 
@@ -100,6 +103,16 @@ impl Finding {
     pub(crate) fn warning(resource: ResourceName, key: &str, what: &str, remedy: &str) -> Self {
         let (key, what, remedy) = (key.to_owned(), format!("{WARNING}{what}"), remedy.to_owned());
         Self { resource, key, what, remedy, wrong: false, prevents_start: false }
+    }
+
+    /// A check that did not complete, for which the node is asked again.
+    pub(crate) fn incomplete(resource: ResourceName, what: &str) -> Self {
+        Self::warning(resource, INCOMPLETE_KEY, what, "check the node's disks and load, and retry")
+    }
+
+    /// The description of [`Finding::incomplete`].
+    pub(crate) fn incomplete_check(&self) -> Option<&str> {
+        self.what.strip_prefix(WARNING).filter(|_| self.key == INCOMPLETE_KEY)
     }
 
     /// The problem and its remedy in one phrase.

@@ -13,7 +13,7 @@ use crate::api::types::{Changed, Examined};
 use crate::engine::replication::{Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected};
 use crate::net::random;
-use crate::package::kind::{DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY, Replicated, TARGET_KEY};
+use crate::package::kind::{DIRECTORY_KEY, RESTORE_KEY, Replicated, TARGET_KEY};
 use crate::package::{Finding, NodeName, Package, PackageName};
 
 /// Each attempt takes up to 10 s, and continues the inspection that the previous one has started.
@@ -40,7 +40,7 @@ pub(super) async fn seed<D: Backend>(
         if has_served && !accept_loss {
             return it.key == RESTORE_KEY;
         }
-        !it.is_warning() || it.key == INCOMPLETE_KEY || (accept_loss && it.key == TARGET_KEY)
+        !it.is_warning() || is_incomplete(it) || (accept_loss && it.key == TARGET_KEY)
     };
     check_node(&backend, &package, &node, is_obstacle).await?;
     let password = random::datagram_key().into();
@@ -92,7 +92,7 @@ fn is_up<D: Backend>(backend: &D, node: &NodeName) -> bool {
 }
 
 fn is_incomplete(finding: &Finding) -> bool {
-    finding.is_warning() && finding.key == INCOMPLETE_KEY
+    finding.incomplete_check().is_some()
 }
 
 /// The answers of the selected nodes. A slow node is asked again.
@@ -105,9 +105,9 @@ async fn inspect<D: Backend>(backend: &D, package: &Package, is_selected: impl F
 pub(super) async fn examine_completely<D: Backend>(backend: &D, package: &Package) -> Vec<Examined> {
     let mut answers = examine_until(backend, package, |_| true, is_complete).await;
     for answer in &mut answers {
-        if let Some(position) = answer.findings.iter().position(is_incomplete) {
-            answer.findings.remove(position);
-            answer.unasked = Some("the inspection of its PostgreSQL installation did not complete".to_owned());
+        if let Some(what) = answer.findings.iter().find_map(Finding::incomplete_check) {
+            answer.unasked = Some(what.to_owned());
+            answer.findings.retain(|finding| !is_incomplete(finding));
         }
     }
     answers.sort_by_key(|answer| package.nodes.iter().position(|node| *node == answer.node));

@@ -1,13 +1,18 @@
 //! Finds escapes that are visible in a definition or a unit file, so that `init` refuses them before anything starts.
 
-use super::{host_commands, query_systemd};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::host_commands;
 use crate::host::units::inspect;
 use crate::package::kind::Hold;
 use crate::package::{Advice, Examination, Finding, Package, Resource};
 use crate::resource::launch::{Launch, daemon_problem};
 
 /// The escapes, and the timeouts that the package's units advise.
-pub(in crate::host) async fn examine(package: &Package) -> Examination {
+pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Examination {
+    let deadline = Instant::now() + within;
     let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
     let mut all = Examination::default();
     for resource in &package.resources {
@@ -17,8 +22,15 @@ pub(in crate::host) async fn examine(package: &Package) -> Examination {
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
             all.findings.extend(refusal(resource, "command", escape));
         } else if let Some(unit) = hold.unit().filter(|_| resource.kind.container().is_none()) {
-            // An unresponsive systemd is already reported by the check for the unit's existence.
-            let Some(found) = query_systemd(inspect::preflight(unit, &units)).await else { break };
+            let answer = timeout_at(deadline, inspect::preflight(unit, &units)).await;
+            let found = match answer.unwrap_or_else(|_| Err("systemd did not answer".to_owned())) {
+                Ok(found) => found,
+                Err(why) => {
+                    let what = format!("the check of {unit} did not complete ({why})");
+                    all.findings.push(Finding::incomplete(resource.name.clone(), &what));
+                    break;
+                }
+            };
             all.findings.extend(refusal(resource, "unit", found.escape));
             all.findings.extend(found.unsuitable.map(|(what, remedy)| Finding {
                 resource: resource.name.clone(),

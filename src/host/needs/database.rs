@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
-use crate::package::kind::{INCOMPLETE_KEY, Replicated};
+use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
 use crate::resource::replica::INSPECTOR;
 
@@ -27,9 +27,7 @@ pub(crate) async fn findings(package: &Package) -> Vec<Finding> {
     let Some((resource, Replicated::Postgresql(_))) = package.replicated() else { return Vec::new() };
     let inspection = join_or_start(serde_json::json!(package).to_string());
     timeout(CHECK_TIMEOUT, inspection).await.ok().flatten().unwrap_or_else(|| {
-        let what = "the check of the PostgreSQL installation did not complete";
-        let remedy = "check the node's disks and load, and retry";
-        vec![Finding::warning(resource.name.clone(), INCOMPLETE_KEY, what, remedy)]
+        vec![Finding::incomplete(resource.name.clone(), "the check of the PostgreSQL installation did not complete")]
     })
 }
 

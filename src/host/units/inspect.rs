@@ -33,9 +33,9 @@ pub(crate) struct Preflight {
 
 /// Reads a unit without starting it. `siblings` are the units that the same package names.
 pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Preflight> {
-    let bus = Bus::open().await?;
+    // A missing systemd or unit is reported as an unmet requirement.
+    let Ok(bus) = Bus::open().await else { return Ok(Preflight::default()) };
     let root = bus.unit(unit).await?;
-    // A missing unit is reported as an unmet requirement.
     if check_loadable(&root, unit).await?.is_err() {
         return Ok(Preflight::default());
     }
@@ -57,7 +57,7 @@ pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Prefl
     let mut escape = loaded.launched_daemon().await?.as_deref().map(daemon_problem);
     let mut parts = Vec::new();
     for part in dependencies.services {
-        let is_daemon = part.loaded.service.service_type().await.is_ok_and(|kind| kind != "oneshot");
+        let is_daemon = part.loaded.service.service_type().await.map_err(systemd_error)? != "oneshot";
         if part.is_part && is_daemon && !siblings.contains(&part.name.as_str()) {
             parts.push(part.name);
         }

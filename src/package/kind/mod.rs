@@ -94,7 +94,7 @@ pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
 pub use self::options::WithOptions;
 pub use self::postgresql::PostgresqlResource;
-pub(crate) use self::postgresql::{Configuration, DELAY_KEY, DIRECTORY_KEY, INCOMPLETE_KEY, RESTORE_KEY, TARGET_KEY};
+pub(crate) use self::postgresql::{Configuration, DELAY_KEY, DIRECTORY_KEY, RESTORE_KEY, TARGET_KEY};
 pub use self::program::ProgramResource;
 pub use self::references::{Given, Named};
 pub use self::replicated::{Promotable, Replicated, ReplicationMode};

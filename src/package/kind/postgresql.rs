@@ -69,11 +69,10 @@ pub static SCHEMA: Schema = Schema {
 };
 
 /// The keys of the inspector's findings that callers tell apart: an unusable directory, a restored backup that awaits
-/// recovery, a recovery target that would be ignored, a delay that only a follower may have, and an inspection that did not complete.
+/// recovery, a recovery target that would be ignored, and a delay that only a follower may have.
 pub(crate) const DIRECTORY_KEY: &str = "data";
 pub(crate) const RESTORE_KEY: &str = "recovery.signal";
 pub(crate) const TARGET_KEY: &str = "recovery_target";
-pub(crate) const INCOMPLETE_KEY: &str = "bin";
 pub(crate) const DELAY_KEY: &str = "followers";
 
 const CLUSTER: &str = "cluster = \"15/main\"";

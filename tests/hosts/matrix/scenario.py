@@ -81,7 +81,7 @@ class Scenario:
         # The package's own name appears in every message, so it only counts as a unit's name.
         alternatives = (f"{row.value}.service", f'"{row.value}"') if row.value == row.server.name else (row.value,)
         if ran:
-            self.fail(row, f"{row.refused} was not refused")
+            self.fail(row, f"{row.refused} was not refused: {output}")
         elif not any(alternative in output for alternative in alternatives):
             self.fail(row, f"the refusal does not name {row.value}: {output}")
         wait_until("no process is left", lambda: not any(self.observer.alive(row.server, node) for node in NODES))
