@@ -1,6 +1,6 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `origin`, `locations`, `relations` and `own_files`; `wal` and `timeline` read the log.
+//! - Files: `installation`, `directory`, `origin`, `overwrites`, `locations`, `relations` and `own_files`; `wal` and `timeline` read the log.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
@@ -28,6 +28,7 @@ mod installation;
 mod locations;
 mod numbering;
 mod origin;
+mod overwrites;
 mod own_files;
 mod primary;
 mod process;

@@ -3,42 +3,108 @@
 //! PostgreSQL starts and streams on an interrupted copy, and replay hides missing files. No check proves that such data is complete,
 //! so it is cloned unless an operator seeds it.
 
+use std::fs;
+use std::time::Duration;
+
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-use super::Postgresql;
 use super::config::PASSFILE;
-use super::directory::Directory;
-use super::locations::Defect;
+use super::directory::{Directory, digest};
+use super::locations::{self, Defect};
+use super::readiness::find_defect;
+use super::{Postgresql, overwrites};
+use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId, Orders};
+use crate::host::clock::boot_now;
+use crate::replica::controller::log;
 
-/// In the work directory: the id of the accepted copy, or null. The log forgets the id of a stale copy.
+/// In the work directory. The log forgets the id of a stale copy.
 const ACCEPTED: &str = "accepted-copy";
+/// The search for overwritten files reads the metadata of each, so a copy that stays stopped is not searched in every pass.
+const SEARCH_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Accepted {
+    id: Option<CopyId>,
+    /// The digest of the `backup_label` that a clone, a rewind or a seed came with.
+    backup_label: Option<CopyId>,
+}
 
 /// Records the copy on disk as this node's own.
 pub(super) fn accept(directory: &Directory) -> Result<()> {
-    record(directory, directory.id())
+    overwrites::forget(directory)?;
+    record(directory, &Accepted { id: directory.id(), backup_label: backup_label(directory) })
 }
 
-fn record(directory: &Directory, id: Option<CopyId>) -> Result<()> {
+/// Gives the copy a new id, and accepts it.
+pub(super) fn accept_rebuilt(directory: &Directory, rebuilt: LogIndex) -> Result<()> {
+    Directory::write_marker(&directory.data, rebuilt)?;
+    accept(directory)
+}
+
+fn record(directory: &Directory, accepted: &Accepted) -> Result<()> {
     directory.create_work_directory()?;
-    directory.write_note(ACCEPTED, &id)
+    directory.write_note(ACCEPTED, accepted)
+}
+
+fn backup_label(directory: &Directory) -> Option<CopyId> {
+    fs::read(directory.data.join("backup_label")).ok().map(|label| digest(&label))
 }
 
 impl Postgresql {
     /// Checks a stopped copy, before anything else is written to the work directory.
-    pub(super) fn detect_replacement(&self, orders: &Orders) -> Result<Option<Defect>> {
-        let directory = &self.site.directory;
-        let note: Option<Option<CopyId>> = directory.note(ACCEPTED);
-        let is_from_earlier_release = note.is_none() && directory.work.join(PASSFILE).exists();
-        if orders.is_seed() || is_from_earlier_release || self.guidance_for_copy().is_some() {
-            return accept(directory).map(|()| None);
+    pub(super) async fn find_stopped_defect(&mut self, orders: &Orders) -> Result<Option<Defect>> {
+        let directory = self.site.directory.clone();
+        if orders.is_seed() {
+            locations::forget_identities(&directory)?;
+            accept(&directory)?;
+            return find_defect(&self.site).await;
         }
-        if note.is_none() {
-            record(directory, None)?;
-        }
-        let Content::Data { id, .. } = directory.inspect()?.0 else { return Ok(None) };
+        let accepted = self.accepted_copy()?;
         // A copy that was promoted by hand has lost its id, and is cloned for that reason.
-        let is_known = (id.is_some() && id == note.flatten()) || directory.was_promoted_by_hand();
-        Ok((!is_known).then(|| Defect::ReplacedData(directory.data.clone())))
+        let (Content::Data { id, .. }, false) = (directory.inspect()?.0, directory.was_promoted_by_hand()) else {
+            return find_defect(&self.site).await;
+        };
+        let replaced = Some(Defect::ReplacedData(directory.data.clone()));
+        if id.is_none() || id != accepted.id {
+            return Ok(replaced);
+        }
+        let defect = find_defect(&self.site).await?;
+        // The wrong disk may be mounted, and outside writes are protected by the id.
+        if defect.is_some() || directory.has_outside_writes() {
+            return Ok(defect);
+        }
+        let Some(evidence) = self.find_restore_in_place(&accepted).await? else { return Ok(None) };
+        log(&evidence);
+        // Without the marker, the copy still counts as replaced after a start by hand has erased the evidence.
+        directory.remove_marker().map(|()| replaced)
+    }
+
+    fn accepted_copy(&self) -> Result<Accepted> {
+        let directory = &self.site.directory;
+        let note: Option<Accepted> = directory.note(ACCEPTED);
+        let is_from_earlier_release = note.is_none() && directory.work.join(PASSFILE).exists();
+        let mut accepted = note.unwrap_or_default();
+        if is_from_earlier_release || self.guidance_for_copy().is_some() {
+            accepted.id = directory.id();
+        }
+        record(directory, &accepted).map(|()| accepted)
+    }
+
+    /// Describes the evidence of a restore that has kept the marker.
+    async fn find_restore_in_place(&mut self, accepted: &Accepted) -> Result<Option<String>> {
+        let directory = self.site.directory.clone();
+        let label = backup_label(&directory);
+        if label.is_some() && label != accepted.backup_label && !directory.is_restoring() {
+            return Ok(Some("the data directory contains the backup_label of a restored backup".to_owned()));
+        }
+        if self.standby.next_search > Some(boot_now()) {
+            return Ok(None);
+        }
+        let file = spawn_blocking(move || overwrites::find(&directory)).await?;
+        self.standby.next_search = Some(boot_now() + SEARCH_EVERY);
+        Ok(file.map(|file| format!("{} was overwritten while the server was stopped", file.display())))
     }
 }

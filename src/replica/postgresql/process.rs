@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access::AccessRules;
 use super::sql::{Link, QUICK};
-use super::{Postgresql, locations};
+use super::{Postgresql, locations, overwrites};
 use crate::engine::BootTime;
 use crate::engine::replication::{CopyId, Orders};
 use crate::host::clock::boot_now;
@@ -41,6 +41,8 @@ pub(super) struct Server {
     pub is_seed: bool,
     /// The limits that it runs with although they are configured lower.
     pub raised_limits: Vec<String>,
+    /// A file has vanished that the primary still has. Only the catalog of this server can tell whether it is lost.
+    pub may_lack_files: bool,
     pub must_reload: bool,
     pub is_stopping: bool,
 }
@@ -77,6 +79,7 @@ impl Postgresql {
         let access = AccessRules::prepare(hba.into(), &self.access_block(orders))?;
         let directory = &self.site.directory;
         locations::remember(directory, self.site.version)?;
+        overwrites::forget(directory)?;
         match start {
             Start::Primary => directory.mark_as_primary()?,
             Start::Restore => directory.remove_standby_signal()?,
@@ -99,6 +102,7 @@ impl Postgresql {
             connection: None,
             start,
             is_seed: orders.is_seed(),
+            may_lack_files: false,
             must_reload: false,
             access,
             id: self.site.directory.id(),

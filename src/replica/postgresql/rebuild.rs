@@ -121,10 +121,7 @@ impl Postgresql {
         match self.standby.obstacle {
             _ if rebuild.replace || !is_ours || self.defect.is_some() => {}
             // An earlier controller found the evidence. This one uses up the permission, and compares the copies again.
-            None => {
-                Directory::write_marker(&data, rebuild.index)?;
-                return origin::accept(&self.site.directory);
-            }
+            None => return origin::accept_rebuilt(&self.site.directory, rebuild.index),
             Some(Obstacle::Diverged) if verdict == Verdict::Unreplicated => {
                 log(
                     "the copy has data that the primary lacks and that no failover explains; cloning instead of rewinding",
@@ -198,8 +195,7 @@ impl Postgresql {
         self.upstream = None;
         self.run_with_progress(rewind.env("LC_MESSAGES", "C"), &format!("rewinding to {}", upstream.node)).await?;
         directory.mark_as_standby()?;
-        Directory::write_marker(&directory.data, rebuilt)?;
-        origin::accept(directory)?;
+        origin::accept_rebuilt(directory, rebuilt)?;
         directory.end_rewind()?;
         self.standby.rewinds += 1;
         log(&format!("rewound the copy to {}", upstream.node));

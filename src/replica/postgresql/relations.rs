@@ -132,12 +132,47 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     spawn_blocking(record).await?
 }
 
-/// Lists the segments of each main fork. PostgreSQL empties the segments of a relation that shrinks, but does not delete them.
-fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
+/// For a replica that accepts no SQL: whether the primary still stores data in a file that has vanished here.
+pub(super) async fn lacks_file_of(site: &Installation, primary: &mut Link) -> Result<bool> {
+    let (directory, version) = (site.directory.clone(), site.version);
+    let vanished = spawn_blocking(move || {
+        let mut current = list(&directory.data, version, 0);
+        let mut paths = Vec::new();
+        for (path, known) in directory.note::<Inventory>(INVENTORY).unwrap_or_default() {
+            let mut files = current.remove(&path).unwrap_or_default().vanished_since(&known);
+            // A replica deletes the main fork of an unlogged table.
+            let init_fork = |file: &str| format!("{path}/{}_init", file_number(file).unwrap_or_default());
+            files.retain(|file| !directory.data.join(init_fork(file)).exists());
+            paths.extend(files.iter().map(|file| format!("E{}", literal(&format!("{path}/{file}")))));
+        }
+        paths.join(",")
+    });
+    // A dropped relation's file is empty until the next checkpoint removes it.
+    let paths = vanished.await?;
+    let select =
+        format!("SELECT bool_or((pg_stat_file(path, true)).size > 0) FROM unnest(ARRAY[{paths}]::text[]) path");
+    Ok(primary.execute(&select, QUICK).await? == "t")
+}
+
+/// The directories of relations, relative to the data directory.
+fn directories(data: &Path, version: u32) -> impl Iterator<Item = String> {
     let in_base = names(&data.join("base")).into_iter().map(|database| format!("base/{database}"));
     let all = in_base.chain(["global".to_owned()]).chain(locations::databases_in_tablespaces(data, version));
+    all.filter(|path| identify(path).is_some())
+}
+
+/// The segments of each main fork, relative to the data directory.
+pub(super) fn paths(data: &Path, version: u32) -> impl Iterator<Item = String> {
+    directories(data, version).flat_map(|path| {
+        let files = names(&data.join(&path)).into_iter().filter(|name| file_number(name).is_some());
+        files.map(move |name| format!("{path}/{name}"))
+    })
+}
+
+/// Lists the segments of each main fork. PostgreSQL empties the segments of a relation that shrinks, but does not delete them.
+fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
     let mut inventory = Inventory::new();
-    for path in all.filter(|path| identify(path).is_some()) {
+    for path in directories(data, version) {
         let directory = data.join(&path);
         let modified = fs::metadata(&directory).and_then(|metadata| metadata.modified()).ok();
         let file = |name: &String| file_number(name).and_then(|_| Some((name.clone(), born(&directory.join(name))?)));

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::Result;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::Postgresql;
 use super::config::ROLE;
 use super::disk::SLOW;
 use super::divergence::LastSeen;
@@ -19,6 +19,7 @@ use super::process::Server;
 use super::readiness::find_running_defect;
 use super::sql::QUICK;
 use super::wal::{Control, ControlState};
+use super::{Postgresql, overwrites};
 use crate::engine::replication::{Positions, Role, StopPlan, WalEnd};
 use crate::host::clock::boot_now;
 use crate::host::procfs;
@@ -141,7 +142,10 @@ impl Postgresql {
         let _ = timeout(QUICK, released).await;
         self.server = None;
         // The server may have emptied a tablespace since the last check.
-        let _ = timeout(SLOW, find_running_defect(&self.site)).await;
+        if let Ok(Ok(None)) = timeout(SLOW, find_running_defect(&self.site)).await {
+            let (directory, version) = (self.site.directory.clone(), self.site.version);
+            let _ = timeout(QUICK, spawn_blocking(move || overwrites::record(&directory, version))).await;
+        }
         Ok(())
     }
 }

@@ -10,13 +10,12 @@ use super::directory::Directory;
 use super::installation::TOOL_LIMIT;
 use super::locations::Defect;
 use super::process::{Server, Start};
-use super::readiness::find_defect;
 use super::shutdown::{ARCHIVER_GRACE, RECEIVERS_GRACE};
 use super::slots::{ReplicationSlot, SLOTS};
 use super::timeline::{Obstacle, lsn};
 use super::upstream::RETRY;
 use super::wal::{Control, ControlState};
-use super::{Postgresql, locations, own_files};
+use super::{Postgresql, own_files};
 use crate::engine::replication::{Binding, Content, Orders, Positions, Role, SyncState};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
@@ -71,6 +70,8 @@ pub(super) struct Standby {
     pub suspect: Option<BootTime>,
     /// The claim and the end of the WAL for which the stopped copy was found to have no outside writes.
     pub judged: Option<(LogIndex, u64)>,
+    /// When the stopped copy is next searched for overwritten files.
+    pub next_search: Option<BootTime>,
     pub unreachable_since: Option<BootTime>,
     pub obstacle: Option<Obstacle>,
     /// Rewinds and clones since the copy last followed.
@@ -110,10 +111,7 @@ impl Postgresql {
         }
         let had_defect = self.defect.take().is_some();
         if self.server.is_none() && orders.state.is_some() {
-            if orders.is_seed() {
-                locations::forget_identities(&self.site.directory)?;
-            }
-            self.defect = self.detect_replacement(orders)?.or(find_defect(&self.site).await?);
+            self.defect = self.find_stopped_defect(orders).await?;
             // The agent would mistake the outdated problem for a failed start.
             if had_defect && self.defect.is_none() {
                 self.shared.observe(|seen| seen.problem = None);
@@ -222,10 +220,6 @@ impl Postgresql {
         let is_member = orders.state != Some(SyncState::Stale);
         let is_restore =
             is_member && (directory.is_restoring() || (orders.dataset.is_none() && directory.requests_recovery()));
-        if state == ControlState::Backup && is_member && orders.dataset.is_some() && !is_restore {
-            // A delta restore keeps the marker. Without it, the copy counts as replaced (R2).
-            return directory.remove_marker().map(|()| Duration::ZERO);
-        }
         // A seed that abandons damaged WAL needs a new timeline, and therefore a promotion.
         let abandons_wal = candidacy.is_some()
             && orders.dataset.is_none()

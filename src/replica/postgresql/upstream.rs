@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 
-use super::Postgresql;
 use super::config::{application_name, literal};
 use super::divergence::{LastSeen, Verdict};
 use super::process::Start;
@@ -14,6 +13,7 @@ use super::sql::{Link, QUICK};
 use super::standby::{STUCK_AFTER, Standby, Status};
 use super::timeline::{History, Obstacle};
 use super::wal::{Control, Wal, segment_name};
+use super::{Postgresql, relations};
 use crate::engine::replication::{Orders, Upstream};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
@@ -225,6 +225,10 @@ impl Postgresql {
             // A promotion must not depend on the archive.
             return self.shut_down(RECEIVERS_GRACE).await.map(|()| SOON);
         }
+        if self.standby.following.is_none() && status.is_none() && self.may_lack_files(upstream).await? {
+            self.set_activity(Some("waiting until the replica accepts connections, to check its files".to_owned()));
+            return Ok(STEADY);
+        }
         // Before the copy joins, a restart delays no commit. After its promotion, it would cause downtime.
         let raised = self.server()?.raised_limits.clone();
         if !raised.is_empty() && self.raised_limits(Start::Replica).await?.len() < raised.len() {
@@ -242,6 +246,14 @@ impl Postgresql {
         self.standby = Standby { target, scanned: self.standby.scanned, ..Standby::default() };
         self.set_following(Some((upstream.claim, probe.timeline)));
         Ok(STEADY)
+    }
+
+    async fn may_lack_files(&mut self, upstream: &Upstream) -> Result<bool> {
+        if !self.server()?.may_lack_files {
+            let site = self.site.clone();
+            self.server()?.may_lack_files = relations::lacks_file_of(&site, self.link(upstream)).await?;
+        }
+        Ok(self.server()?.may_lack_files)
     }
 
     /// Updates the answer of `read_port`. Only the primary knows the lag, because a partitioned replica still appears to stream.

@@ -5,6 +5,7 @@ use std::fs;
 use pkgctl::lab::{Database, Moment};
 
 use super::readiness::listed_file;
+use super::starts::batch_job;
 use super::{Pair, copy, until_copy};
 use crate::updates::expect;
 
@@ -81,4 +82,53 @@ fn a_restored_replica_is_cloned_before_it_joins() {
 
     a_seed_keeps_replaced_data(&pair);
     assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
+}
+
+#[lab]
+fn an_interrupted_restore_in_place_is_cloned_before_it_joins() {
+    let Some(pair) = Pair::new("") else { return };
+    let lab = &pair.bench.lab;
+    pair.sql("n1", "CREATE TABLE orders AS SELECT 1; CHECKPOINT").unwrap();
+    pair.until_sql("n2", "TABLE orders", "1");
+    pair.sql("n2", "CHECKPOINT").unwrap();
+    let file = listed_file(&pair, "n2", "orders");
+    pair.shell("n2", &format!("cp -a {file} backup"));
+
+    let clones = pair.clones("n2");
+    pair.halt();
+    pair.shell("n1", "chmod -R u+r main");
+    pair.shell("n2", "pg_checksums --disable -D main; pg_checksums --enable -D main");
+    expect(pair.ctl("run testpkg1"), 0, "runs on n1");
+    pair.sql("n1", "INSERT INTO orders VALUES (2); CHECKPOINT").unwrap();
+    pair.until_sql("n2", "SELECT count(*) FROM orders", "2");
+    assert_eq!(pair.clones("n2"), clones, "changes that are no restore");
+
+    for copy in ["cp", "cp -a"] {
+        assert!(is_cloned_after_halt(&pair, &format!("{copy} backup {file}")), "a file written by {copy}");
+    }
+
+    // After a crash, only the label reveals the restore.
+    let data = Database::directory(lab.place("n2"));
+    let end = pair.sql("n1", "SELECT redo_lsn || ' (file ' || redo_wal_file FROM pg_control_checkpoint()").unwrap();
+    lab.power_off("n2").unwrap();
+    until_copy(&pair.bench, "n2", "stopped", "stale");
+    fs::write(data.join("backup_label"), format!("START WAL LOCATION: {end})\n")).unwrap();
+    assert!(is_cloned_first(&pair, || _ = lab.power_on("n2").unwrap()), "a restored backup_label");
+
+    // The replica's catalog cannot be read until the job ends.
+    listed_file(&pair, "n2", "orders");
+    let _job = batch_job(&pair, "n1", "n2");
+    lab.power_off("n2").unwrap();
+    until_copy(&pair.bench, "n2", "stopped", "stale");
+    fs::remove_file(data.with_file_name(&file)).unwrap();
+    let start = || {
+        lab.power_on("n2").unwrap();
+        pair.until_reported("n2", "activity", "to check its files");
+        let end_job = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+        pair.sql("n1", &format!("{end_job}; CHECKPOINT")).unwrap();
+    };
+    assert!(is_cloned_first(&pair, start), "a missing file on a replica that accepts no SQL");
+
+    expect(pair.ctl("move testpkg1 --to n2"), 0, "moved from n1 to n2");
+    assert_eq!(pair.sql("n2", "SELECT count(*) FROM orders").as_deref(), Ok("2"));
 }

@@ -7,7 +7,7 @@ use super::{Pair, copy};
 use crate::updates::expect;
 
 /// Keeps a transaction with 100 savepoints open across a checkpoint. A replica that starts from there accepts no SQL.
-fn batch_job(pair: &Pair, primary: &str, replica: &str) -> Background {
+pub(super) fn batch_job(pair: &Pair, primary: &str, replica: &str) -> Background {
     pair.sql(primary, "CREATE TABLE IF NOT EXISTS batch ()").unwrap();
     let savepoints = "SAVEPOINT s; INSERT INTO batch DEFAULT VALUES; ".repeat(100);
     let job = pair.spawn(primary, &format!("psql -c 'BEGIN; {savepoints}' -c 'SELECT pg_sleep(3600)'"));
