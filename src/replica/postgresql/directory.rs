@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use ring::digest::SHA256;
@@ -11,6 +12,7 @@ use ring::rand::SystemRandom;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::config::SIGNATURE;
 pub(super) use crate::atomic_file::sync_parent;
 use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::engine::LogIndex;
@@ -217,6 +219,15 @@ impl Directory {
 
     pub(super) fn end_rewind(&self) -> Result<()> {
         remove(&self.work.join(REWINDING))
+    }
+
+    /// The time of the last start, if it was not pkgctl's. Every postmaster records its command line. After a power loss, the file
+    /// can be empty.
+    pub(super) fn manual_start(&self) -> Option<SystemTime> {
+        let path = self.data.join("postmaster.opts");
+        let options = fs::read(&path).ok()?;
+        let is_manual = !options.is_empty() && !String::from_utf8_lossy(&options).contains(SIGNATURE);
+        fs::metadata(path).ok().filter(|_| is_manual)?.modified().ok()
     }
 
     /// The lines of `postmaster.pid`.

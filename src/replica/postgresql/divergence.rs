@@ -3,13 +3,10 @@
 //! A failover explains only the end of a run that pkgctl started and that failed. Most evidence is in the data directory itself, so
 //! it also exists for copies of earlier releases. A note on how pkgctl left the copy refines it.
 
-use std::fs;
-
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
 use super::Postgresql;
-use super::config::SIGNATURE;
 use super::timeline::History;
 use super::wal::{Activity, Control, ControlState};
 use crate::engine::replication::{CopyId, Orders, SyncState, outside_writes_advice};
@@ -124,13 +121,7 @@ impl Postgresql {
         });
         let activity = tokio::task::spawn_blocking(move || wal.activity(fork.unwrap_or(tail.end), tail.end)).await?;
         let state = Control::read(&directory.data)?.state;
-        Ok(Evidence { activity, state, timeline, is_manual: self.was_started_manually(), last_seen }.verdict())
-    }
-
-    /// Every postmaster records its command line. After a power loss, the file can be empty.
-    fn was_started_manually(&self) -> bool {
-        let options = fs::read(self.site.directory.data.join("postmaster.opts")).unwrap_or_default();
-        !options.is_empty() && !String::from_utf8_lossy(&options).contains(SIGNATURE)
+        Ok(Evidence { activity, state, timeline, is_manual: directory.manual_start().is_some(), last_seen }.verdict())
     }
 
     /// Notices a member that is no longer a replica. This needs no primary, so it precedes a start after a halt.

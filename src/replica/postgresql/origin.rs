@@ -22,7 +22,7 @@ use crate::replica::controller::log;
 
 /// In the work directory. The log forgets the id of a stale copy.
 const ACCEPTED: &str = "accepted-copy";
-/// The search for overwritten files reads the metadata of each, so a copy that stays stopped is not searched in every pass.
+/// The search for overwritten files reads the metadata of each, so a copy that has no reason to start is not searched in every pass.
 const SEARCH_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ impl Postgresql {
         if defect.is_some() || directory.has_outside_writes() {
             return Ok(defect);
         }
-        let Some(evidence) = self.find_restore_in_place(&accepted).await? else { return Ok(None) };
+        let Some(evidence) = self.find_restore_in_place(orders, &accepted).await? else { return Ok(None) };
         log(&evidence);
         // Without the marker, the copy still counts as replaced after a start by hand has erased the evidence.
         directory.remove_marker().map(|()| replaced)
@@ -94,13 +94,14 @@ impl Postgresql {
     }
 
     /// Describes the evidence of a restore that has kept the marker.
-    async fn find_restore_in_place(&mut self, accepted: &Accepted) -> Result<Option<String>> {
+    async fn find_restore_in_place(&mut self, orders: &Orders, accepted: &Accepted) -> Result<Option<String>> {
         let directory = self.site.directory.clone();
         let label = backup_label(&directory);
         if label.is_some() && label != accepted.backup_label && !directory.is_restoring() {
             return Ok(Some("the data directory contains the backup_label of a restored backup".to_owned()));
         }
-        if self.standby.next_search > Some(boot_now()) {
+        let is_idle = orders.upstream.is_none() && self.shared.inputs.borrow().binding.is_none();
+        if is_idle && self.standby.next_search > Some(boot_now()) {
             return Ok(None);
         }
         let file = spawn_blocking(move || overwrites::find(&directory)).await?;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ use crate::engine::replication::CopyId;
 /// In the work directory from a stop until the next start.
 const NOTE: &str = "file-times";
 const CONTROL: &str = "global/pg_control";
-const TRANSACTION_DIRECTORIES: [&str; 3] = ["pg_xact", "pg_multixact/offsets", "pg_multixact/members"];
+const TRANSACTION_DIRECTORIES: [&str; 4] = ["pg_xact", "pg_multixact/offsets", "pg_multixact/members", "pg_twophase"];
 
 #[derive(Serialize, Deserialize)]
 struct Recorded {
@@ -29,42 +30,60 @@ struct Recorded {
     files: BTreeMap<String, Times>,
 }
 
-/// In seconds and nanoseconds.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 struct Times {
-    modified: (i64, i64),
+    modified: SystemTime,
+    /// In seconds and nanoseconds.
     changed: (i64, i64),
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
 struct ControlFile {
     born: Option<u128>,
+    is_primary: bool,
     redo: u64,
-    times: Times,
+    modified: SystemTime,
 }
 
 impl Times {
-    fn of(metadata: &fs::Metadata) -> Self {
-        Self { modified: (metadata.mtime(), metadata.mtime_nsec()), changed: (metadata.ctime(), metadata.ctime_nsec()) }
+    fn read(path: &Path) -> Option<Self> {
+        let metadata = fs::metadata(path).ok()?;
+        Some(Self { modified: metadata.modified().ok()?, changed: (metadata.ctime(), metadata.ctime_nsec()) })
     }
 
     /// `chown` alters only the change time. A power failure can set both times back.
-    fn is_overwritten_since(self, recorded: Self, has_server_run: bool) -> bool {
-        let is_explained = self.modified == recorded.modified || (has_server_run && self.modified > recorded.modified);
-        self.changed > recorded.changed && !is_explained
+    fn is_overwritten_since(self, recorded: Self, in_use_since: Option<SystemTime>) -> bool {
+        let is_explained = in_use_since.is_some_and(|since| self.modified >= since.max(recorded.modified));
+        self.changed > recorded.changed && self.modified != recorded.modified && !is_explained
     }
 }
 
 impl ControlFile {
     fn read(data: &Path) -> Result<Self> {
-        let metadata = fs::metadata(data.join(CONTROL))?;
-        Ok(Self { born: birth_time(&metadata), redo: Control::read(data)?.redo, times: Times::of(&metadata) })
+        let (metadata, Control { state, redo }) = (fs::metadata(data.join(CONTROL))?, Control::read(data)?);
+        Ok(Self { born: birth_time(&metadata), is_primary: state.is_primary(), redo, modified: metadata.modified()? })
     }
 
-    /// PostgreSQL writes the file in place, and never returns to an earlier checkpoint.
-    fn has_advanced_since(&self, recorded: &Self) -> bool {
-        self.born == recorded.born && (self.redo, self.times.modified) > (recorded.redo, recorded.times.modified)
+    /// Since when PostgreSQL's own programs may have written files; none if they have not run.
+    fn in_use_since(&self, recorded: &Self, manual_start: Option<SystemTime>) -> Option<SystemTime> {
+        // They write this file in place, and never return to an earlier checkpoint.
+        if self.born != recorded.born || (self.redo, self.modified) <= (recorded.redo, recorded.modified) {
+            return None;
+        }
+        match (recorded.is_primary, self.is_primary, manual_start) {
+            // Only the last start is known. A needless clone of a replica loses nothing, but a primary may have new commits.
+            (false, false, Some(start)) => Some(start),
+            // `pg_checksums` keeps the checkpoint.
+            (false, false, None) if self.redo == recorded.redo => Some(SystemTime::UNIX_EPOCH),
+            (_, _, Some(_)) | (true, true, None) => Some(SystemTime::UNIX_EPOCH),
+            (_, _, None) => None,
+        }
     }
+}
+
+/// The names of relations' forks and of transaction status files begin with a hexadecimal digit. The others are caches.
+fn holds_data(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_hexdigit()) || ["pg_control", "pg_filenode.map"].contains(&name)
 }
 
 /// Records the times, unless a server uses the files meanwhile.
@@ -74,12 +93,13 @@ pub(super) fn record(directory: &Directory, version: u32) -> Result<()> {
     if directory.is_in_use() {
         return Ok(());
     }
-    let transactions = TRANSACTION_DIRECTORIES
-        .into_iter()
-        .flat_map(|path| names(&data.join(path)).into_iter().map(move |name| format!("{path}/{name}")));
-    let paths = relations::paths(data, version).chain(transactions).chain([CONTROL.to_owned()]);
-    let files =
-        paths.filter_map(|path| Some((path.clone(), Times::of(&fs::metadata(data.join(path)).ok()?)))).collect();
+    let mut files = BTreeMap::new();
+    for parent in relations::directories(data, version).chain(TRANSACTION_DIRECTORIES.map(str::to_owned)) {
+        for name in names(&data.join(&parent)).into_iter().filter(|name| holds_data(name)) {
+            let path = format!("{parent}/{name}");
+            files.extend(Times::read(&data.join(&path)).map(|times| (path, times)));
+        }
+    }
     if ControlFile::read(data)? != control {
         return Ok(());
     }
@@ -94,45 +114,60 @@ pub(super) fn forget(directory: &Directory) -> Result<()> {
 /// An overwritten file. Deleted files are left to `relations`, because the database may not need them.
 pub(super) fn find(directory: &Directory) -> Option<PathBuf> {
     let recorded = directory.note::<Recorded>(NOTE).filter(|recorded| recorded.id == directory.id())?;
-    let current = |(path, before): (&String, &Times)| {
+    let mut changed = Vec::new();
+    for (path, before) in recorded.files {
         let path = directory.data.join(path);
-        Some((Times::of(&fs::metadata(&path).ok()?), *before, path))
-    };
-    let changed: Vec<_> = recorded.files.iter().filter_map(current).filter(|(now, before, _)| now != before).collect();
+        changed.extend(Times::read(&path).filter(|now| *now != before).map(|now| (now, before, path)));
+    }
     // Read last, because a server may be started by hand at any time.
-    let has_server_run = ControlFile::read(&directory.data).ok()?.has_advanced_since(&recorded.control);
-    let mut overwritten =
-        changed.into_iter().filter(|(now, before, _)| now.is_overwritten_since(*before, has_server_run));
-    overwritten.next().map(|(_, _, path)| path)
+    let since = ControlFile::read(&directory.data).ok()?.in_use_since(&recorded.control, directory.manual_start());
+    changed.into_iter().find(|(now, before, _)| now.is_overwritten_since(*before, since)).map(|(_, _, path)| path)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    fn times(modified: i64, changed: i64) -> Times {
-        Times { modified: (modified, 0), changed: (changed, 0) }
+    fn at(seconds: u64) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
     }
 
     #[test]
     fn only_a_write_that_no_server_explains_is_an_overwrite() {
+        let times = |modified, changed| Times { modified: at(modified), changed: (changed, 0) };
+        // Without a server, with one since 7, and with one at any time.
         let cases = [
-            ("no change", times(5, 5), [false, false]),
-            ("chown", times(5, 9), [false, false]),
-            ("a power failure", times(4, 4), [false, false]),
-            ("a write", times(9, 9), [true, false]),
-            ("a restore that preserves times", times(2, 9), [true, true]),
+            ("chown", times(5, 9), [false, false, false]),
+            ("a power failure", times(4, 4), [false, false, false]),
+            ("an early write", times(6, 6), [true, true, false]),
+            ("a late write", times(9, 9), [true, false, false]),
+            ("a restore that preserves times", times(2, 9), [true, true, true]),
         ];
         for (what, now, expected) in cases {
-            assert_eq!([false, true].map(|has_run| now.is_overwritten_since(times(5, 5), has_run)), expected, "{what}");
+            let found = [None, Some(7), Some(0)].map(|since| now.is_overwritten_since(times(5, 5), since.map(at)));
+            assert_eq!(found, expected, "{what}");
         }
     }
 
     #[test]
     fn a_restored_control_file_is_no_evidence_of_a_server() {
-        let control = |born, redo, at| ControlFile { born: Some(born), redo, times: times(at, at) };
-        let has_advanced = |now: ControlFile| now.has_advanced_since(&control(1, 100, 5));
-        assert!(has_advanced(control(1, 100, 9)) && has_advanced(control(1, 200, 5)));
-        assert!(![control(1, 100, 5), control(1, 50, 9), control(9, 200, 9)].into_iter().any(has_advanced));
+        let replica = |redo, time| ControlFile { born: Some(1), is_primary: false, redo, modified: at(time) };
+        let primary = |redo, time| ControlFile { is_primary: true, ..replica(redo, time) };
+        let cases = [
+            ("no change", replica(100, 5), replica(100, 5), None, None),
+            ("an older file", primary(100, 5), primary(50, 9), None, None),
+            ("a replaced file", primary(100, 5), ControlFile { born: Some(9), ..primary(200, 9) }, None, None),
+            ("the primary's file", replica(100, 5), primary(200, 9), None, None),
+            ("another replica's file", replica(100, 5), replica(200, 9), None, None),
+            ("pg_checksums", replica(100, 5), replica(100, 9), None, Some(0)),
+            ("single-user mode", primary(100, 5), primary(200, 9), None, Some(0)),
+            ("a replica started by hand", replica(100, 5), replica(100, 9), Some(7), Some(7)),
+            ("a promotion by hand", replica(100, 5), primary(200, 9), Some(7), Some(0)),
+        ];
+        for (what, recorded, now, start, expected) in cases {
+            assert_eq!(now.in_use_since(&recorded, start.map(at)), expected.map(at), "{what}");
+        }
     }
 }

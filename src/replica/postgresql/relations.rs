@@ -155,18 +155,10 @@ pub(super) async fn lacks_file_of(site: &Installation, primary: &mut Link) -> Re
 }
 
 /// The directories of relations, relative to the data directory.
-fn directories(data: &Path, version: u32) -> impl Iterator<Item = String> {
+pub(super) fn directories(data: &Path, version: u32) -> impl Iterator<Item = String> {
     let in_base = names(&data.join("base")).into_iter().map(|database| format!("base/{database}"));
     let all = in_base.chain(["global".to_owned()]).chain(locations::databases_in_tablespaces(data, version));
     all.filter(|path| identify(path).is_some())
-}
-
-/// The segments of each main fork, relative to the data directory.
-pub(super) fn paths(data: &Path, version: u32) -> impl Iterator<Item = String> {
-    directories(data, version).flat_map(|path| {
-        let files = names(&data.join(&path)).into_iter().filter(|name| file_number(name).is_some());
-        files.map(move |name| format!("{path}/{name}"))
-    })
 }
 
 /// Lists the segments of each main fork. PostgreSQL empties the segments of a relation that shrinks, but does not delete them.

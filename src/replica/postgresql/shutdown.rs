@@ -140,13 +140,20 @@ impl Postgresql {
             }
         };
         let _ = timeout(QUICK, released).await;
-        self.server = None;
         // The server may have emptied a tablespace since the last check.
-        if let Ok(Ok(None)) = timeout(SLOW, find_running_defect(&self.site)).await {
-            let (directory, version) = (self.site.directory.clone(), self.site.version);
-            let _ = timeout(QUICK, spawn_blocking(move || overwrites::record(&directory, version))).await;
+        if let Ok(Ok(None)) = timeout(SLOW, find_running_defect(&self.site)).await
+            && let Err(error) = self.record_file_times().await
+        {
+            log(&format!("changes to the files of the stopped copy cannot be detected: {error:#}"));
         }
+        // Last, so that the next call completes a cancelled one.
+        self.server = None;
         Ok(())
+    }
+
+    async fn record_file_times(&self) -> Result<()> {
+        let (directory, version) = (self.site.directory.clone(), self.site.version);
+        timeout(QUICK, spawn_blocking(move || overwrites::record(&directory, version))).await??
     }
 }
 

@@ -103,9 +103,9 @@ fn an_interrupted_restore_in_place_is_cloned_before_it_joins() {
     pair.until_sql("n2", "SELECT count(*) FROM orders", "2");
     assert_eq!(pair.clones("n2"), clones, "changes that are no restore");
 
-    for copy in ["cp", "cp -a"] {
-        assert!(is_cloned_after_halt(&pair, &format!("{copy} backup {file}")), "a file written by {copy}");
-    }
+    assert!(is_cloned_after_halt(&pair, &format!("cp -a backup {file}")), "a restore that preserves times");
+    let by_hand = format!("cp backup {file}; pg_ctl start -w -D main -l manual.log; pg_ctl stop -D main");
+    assert!(is_cloned_after_halt(&pair, &by_hand), "a restore, and then a start by hand");
 
     // After a crash, only the label reveals the restore.
     let data = Database::directory(lab.place("n2"));
@@ -129,6 +129,9 @@ fn an_interrupted_restore_in_place_is_cloned_before_it_joins() {
     };
     assert!(is_cloned_first(&pair, start), "a missing file on a replica that accepts no SQL");
 
-    expect(pair.ctl("move testpkg1 --to n2"), 0, "moved from n1 to n2");
-    assert_eq!(pair.sql("n2", "SELECT count(*) FROM orders").as_deref(), Ok("2"));
+    pair.halt();
+    pair.shell("n1", &format!("truncate -s 0 {file}"));
+    pair.ctl("run testpkg1");
+    pair.is_whole_with("n2");
+    assert_eq!(pair.sql("n2", "SELECT count(*) FROM orders").as_deref(), Ok("2"), "an overwritten primary");
 }
