@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use super::host_commands;
+use crate::host::clock::boot_now;
 use crate::host::units::inspect;
 use crate::package::kind::Hold;
 use crate::package::{Advice, Examination, Finding, Package, Resource};
@@ -12,7 +13,7 @@ use crate::resource::launch::{Launch, daemon_problem};
 
 /// The escapes, and the timeouts that the package's units advise.
 pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Examination {
-    let deadline = Instant::now() + within;
+    let deadline = boot_now() + within;
     let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
     let mut all = Examination::default();
     for resource in &package.resources {
@@ -22,7 +23,7 @@ pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Exa
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
             all.findings.extend(refusal(resource, "command", escape));
         } else if let Some(unit) = hold.unit().filter(|_| resource.kind.container().is_none()) {
-            let answer = timeout_at(deadline, inspect::preflight(unit, &units)).await;
+            let answer = timeout(deadline.since(boot_now()), inspect::preflight(unit, &units)).await;
             let found = match answer.unwrap_or_else(|_| Err("systemd did not answer".to_owned())) {
                 Ok(found) => found,
                 Err(why) => {
