@@ -82,7 +82,7 @@ impl ControlFile {
 }
 
 /// The names of relations' forks and of transaction status files begin with a hexadecimal digit. The others are caches.
-fn holds_data(name: &str) -> bool {
+fn is_permanent(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_hexdigit()) || ["pg_control", "pg_filenode.map"].contains(&name)
 }
 
@@ -95,7 +95,7 @@ pub(super) fn record(directory: &Directory, version: u32) -> Result<()> {
     }
     let mut files = BTreeMap::new();
     for parent in relations::directories(data, version).chain(TRANSACTION_DIRECTORIES.map(str::to_owned)) {
-        for name in names(&data.join(&parent)).into_iter().filter(|name| holds_data(name)) {
+        for name in names(&data.join(&parent)).into_iter().filter(|name| is_permanent(name)) {
             let path = format!("{parent}/{name}");
             files.extend(Times::read(&data.join(&path)).map(|times| (path, times)));
         }
