@@ -186,8 +186,7 @@ fn one_machine_is_the_witness_of_two_clusters_behind_one_port() {
         let socket = format!("{}/run/pkgctl/api.sock", witnessed(&bench)[name].1);
         bench.agent_up(node);
         let token = token_of("w1", &["--socket", &socket]);
-        // The witness's own restart can interrupt the exchange; the error then says to join again with the same token.
-        bench.until("the node joins", || bench.try_ctl(node, &["cluster", "join", &token]).0 == 0);
+        bench.ctl(node, &["cluster", "join", &token]);
     }
     // The shared port finds a cluster by its CA.
     bench.until("the CA is replaced", || bench.try_ctl("n1", &["cluster", "rotate-ca"]).0 == 0);

@@ -18,7 +18,8 @@ use pkgctl::package::NodeName;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::TLS13;
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket};
+use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
 use super::cluster::{CLUSTER, Cluster, Served, own_address};
@@ -35,6 +36,7 @@ struct FakeMember {
     keeper: SocketAddr,
     digest: Mutex<String>,
     admitted: Mutex<Vec<Nonce>>,
+    has_admitted: Notify,
     /// The CA certificate to send in the response.
     shown: Mutex<String>,
 }
@@ -52,6 +54,7 @@ impl JoinService for FakeMember {
     async fn admit(&self, token_digest: String, ask: JoinRequest) -> Result<Welcome, String> {
         assert_eq!(*self.digest.lock().unwrap(), token_digest);
         self.admitted.lock().unwrap().push(ask.request);
+        self.has_admitted.notify_one();
         let node = NodeId(12);
         let certificate = self.authority.sign(&ask.csr, node, &ask.name).map_err(|e| e.to_string())?;
         let me = Member { id: node, name: ask.name, address: ask.address, links: ask.links, witness: ask.witness };
@@ -107,7 +110,14 @@ async fn fixture() -> Fixture {
     let authority = Authority::load(CLUSTER, cluster.authority.certificate_pem(), &cluster.authority.key_pem());
     let (digest, admitted) = (Mutex::default(), Mutex::default());
     let shown = Mutex::new(cluster.authority.certificate_pem().to_owned());
-    let member = Arc::new(FakeMember { authority: authority.unwrap(), keeper: address, digest, admitted, shown });
+    let member = Arc::new(FakeMember {
+        authority: authority.unwrap(),
+        keeper: address,
+        digest,
+        admitted,
+        has_admitted: Notify::new(),
+        shown,
+    });
     let served = Served::with(cluster.node(MEMBER.0), "127.0.0.1:0", member.clone());
     let fingerprint = fingerprint_pem(cluster.authority.certificate_pem()).unwrap();
     let token = JoinToken::issue(fingerprint, served.address);
@@ -146,6 +156,37 @@ async fn a_node_joins_and_its_certificate_fits_its_key() {
     assert_eq!(credentials.bearer().subject, Subject::Node(NodeId(12)));
     // Both ports are free again, and the retry carries the same request nonce.
     joiner(&token, address, csr).join().await.unwrap();
+    assert_eq!(*fixture.member.admitted.lock().unwrap(), [Nonce(77), Nonce(77)]);
+}
+
+/// Forwards one connection to the member, and closes it once `interruption` completes.
+async fn relay(listener: &TcpListener, fixture: &Fixture, interruption: impl Future<Output = ()>) {
+    let (mut joiner, from) = listener.accept().await.unwrap();
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((from.ip(), 0).into()).unwrap();
+    let mut member = socket.connect(fixture.served.address).await.unwrap();
+    tokio::select! {
+        biased;
+        () = interruption => {}
+        _ = tokio::io::copy_bidirectional(&mut joiner, &mut member) => {}
+    }
+}
+
+#[tokio::test]
+async fn a_join_outlasts_restarts_of_the_member() {
+    let fixture = fixture().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let token = JoinToken { address: listener.local_addr().unwrap(), ..fixture.token.clone() };
+    let restarts = async {
+        // The first connection ends in the handshake, and the second before the welcome.
+        drop(listener.accept().await.unwrap());
+        relay(&listener, &fixture, fixture.member.has_admitted.notified()).await;
+        relay(&listener, &fixture, std::future::pending()).await;
+        Ok(())
+    };
+    let join = joiner(&token, free_address().await, PrivateKey::generate().request()).join();
+    let (welcome, ()) = tokio::try_join!(join, restarts).unwrap();
+    assert_eq!(welcome.node, NodeId(12));
     assert_eq!(*fixture.member.admitted.lock().unwrap(), [Nonce(77), Nonce(77)]);
 }
 

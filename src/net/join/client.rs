@@ -17,13 +17,15 @@ use crate::engine::{Level, Nonce};
 use crate::net::identity::Subject;
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::port::{self, Connections, Datagrams, Shared};
-use crate::net::tls::{self, ClientStream, Service};
+use crate::net::tls::{self, ClientStream, Service, TlsError};
 use crate::net::token::JoinToken;
 use crate::net::{random, sockets};
 use crate::package::NodeName;
 
-/// The timeout for the TCP connection and TLS handshake together.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// The timeout for all attempts at a TCP connection and TLS handshake.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// How often the exchange is repeated after a lost connection.
+const INTERRUPTIONS_MAX: usize = 2;
 /// How long the member may take for its first answer.
 const FIRST_ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -95,11 +97,21 @@ pub struct Joiner {
 impl Joiner {
     /// Requests to join, and answers the member's probes meanwhile. Both ports are free again when it returns.
     pub async fn join(self) -> Result<Welcome, JoinError> {
+        let mut interruptions = Vec::new();
         for _ in 0..BUSY_ATTEMPTS_MAX {
             match self.join_once().await {
-                Err(JoinError::Busy { .. }) => sleep(BUSY_RETRY_DELAY).await,
+                Err(JoinError::Busy { .. }) => {}
+                // The request's nonce makes a repetition safe.
+                Err(error @ JoinError::BrokeOff { why: TalkError::Frame(_), .. })
+                    if interruptions.len() < INTERRUPTIONS_MAX =>
+                {
+                    interruptions.push(error);
+                }
+                // Only the earlier error says that the node may have been added.
+                Err(error @ JoinError::Member { .. }) => return Err(interruptions.pop().unwrap_or(error)),
                 outcome => return outcome,
             }
+            sleep(BUSY_RETRY_DELAY).await;
         }
         Err(JoinError::Busy { address: self.token.address })
     }
@@ -117,9 +129,7 @@ impl Joiner {
         };
         let tls = tls::join_client(self.token.authority);
         let tls = tls.map_err(|e| JoinError::Member { address: member, why: e.to_string() })?;
-        let connected = timeout(CONNECT_TIME_MAX, self.connect(&tls)).await;
-        let connected = connected.unwrap_or_else(|_| Err(format!("no connection within {CONNECT_TIME_MAX:?}")));
-        let mut stream = connected.map_err(|why| JoinError::Member { address: member, why })?;
+        let mut stream = self.connect(&tls).await.map_err(|why| JoinError::Member { address: member, why })?;
         let proof = random::nonce();
         let welcome = tokio::select! {
             outcome = self.exchange(&mut stream, &socket, proof) => {
@@ -135,11 +145,26 @@ impl Joiner {
         Ok(welcome)
     }
 
-    /// Connects from the announced address, so that the member sees the one that it will probe.
+    /// Waits for a member whose agent is restarting, as it does when a witness joins or leaves, and in a CA rotation.
     async fn connect(&self, tls: &Arc<ClientConfig>) -> Result<ClientStream, String> {
-        let stream = sockets::connect(Some(self.address.ip()), self.token.address).await.map_err(|e| e.to_string())?;
-        sockets::tune(&stream).map_err(|e| e.to_string())?;
-        tls::connect(tls, Service::Join, stream).await.map_err(|e| e.to_string())
+        let mut why = format!("no connection within {CONNECT_TIME_MAX:?}");
+        let attempts = async {
+            loop {
+                match self.connect_once(tls).await {
+                    Ok(outcome) => return outcome.map_err(|error| error.to_string()),
+                    Err(error) => why = tls::explain(&error),
+                }
+                sleep(BUSY_RETRY_DELAY).await;
+            }
+        };
+        timeout(CONNECT_TIME_MAX, attempts).await.unwrap_or(Err(why))
+    }
+
+    /// Connects from the announced address, so that the member sees the one that it will probe.
+    async fn connect_once(&self, tls: &Arc<ClientConfig>) -> io::Result<Result<ClientStream, TlsError>> {
+        let stream = sockets::connect(Some(self.address.ip()), self.token.address).await?;
+        sockets::tune(&stream)?;
+        tls::try_connect(tls, Service::Join, stream).await
     }
 
     async fn exchange(

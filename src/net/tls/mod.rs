@@ -282,13 +282,21 @@ fn finish(mut config: ClientConfig, service: Service, authority: Option<&[u8; 32
 /// # Errors
 /// The handshake failed, or [`TlsError::NotSpoken`] if the server is not an agent.
 pub async fn connect(config: &Arc<ClientConfig>, wanted: Service, stream: TcpStream) -> Result<ClientStream, TlsError> {
-    let address = stream.peer_addr().map_err(handshake)?.ip();
-    let name = ServerName::IpAddress(address.into());
-    let stream =
-        TlsConnector::from(config.clone()).connect(name, stream).await.map_err(|e| client_handshake_error(&e))?;
-    match stream.get_ref().1.alpn_protocol() {
-        Some(spoken) if spoken == wanted.alpn() => Ok(stream),
-        Some(_) | None => Err(TlsError::NotSpoken { wanted }),
+    try_connect(config, wanted, stream).await.map_err(handshake)?
+}
+
+/// Like [`connect`]. The outer error is a lost connection, and the inner one a refusal by either side.
+pub(in crate::net) async fn try_connect(
+    config: &Arc<ClientConfig>,
+    wanted: Service,
+    stream: TcpStream,
+) -> io::Result<Result<ClientStream, TlsError>> {
+    let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
+    match TlsConnector::from(config.clone()).connect(name, stream).await {
+        Ok(stream) if stream.get_ref().1.alpn_protocol() == Some(wanted.alpn()) => Ok(Ok(stream)),
+        Ok(_) => Ok(Err(TlsError::NotSpoken { wanted })),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Err(client_handshake_error(&error))),
+        Err(error) => Err(error),
     }
 }
 
