@@ -7,6 +7,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -141,6 +142,11 @@ impl Outbox {
             self.petted = Some(now);
         }
     }
+}
+
+/// Whether systemd is this host's service manager, as `sd_booted` decides it.
+pub(crate) fn is_booted() -> bool {
+    Path::new("/run/systemd/system").is_dir()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
 use super::dependencies::private_dependencies;
 use super::{Services, bond, check_loadable, timer, unsuitable};
+use crate::host::systemd;
 use crate::host::units::cgroup;
 use crate::package::Millis;
 use crate::package::kind::systemd::is_timer;
@@ -34,7 +35,10 @@ pub(crate) struct Preflight {
 /// Reads a unit without starting it. `siblings` are the units that the same package names.
 pub(crate) async fn preflight(unit: &str, siblings: &[&str]) -> UnitResult<Preflight> {
     // A missing systemd or unit is reported as an unmet requirement.
-    let Ok(bus) = Bus::open().await else { return Ok(Preflight::default()) };
+    let bus = match Bus::open().await {
+        Err(_) if !systemd::is_booted() => return Ok(Preflight::default()),
+        opened => opened?,
+    };
     let root = bus.unit(unit).await?;
     if check_loadable(&root, unit).await?.is_err() {
         return Ok(Preflight::default());

@@ -123,7 +123,7 @@ fn find_supervisor(args: &Args) -> Result<Supervisor, Failed> {
 
 fn has_units() -> bool {
     let folders = ["/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"];
-    Path::new("/run/systemd/system").is_dir()
+    crate::host::systemd::is_booted()
         && UNITS.iter().all(|unit| folders.iter().any(|folder| Path::new(folder).join(unit).exists()))
 }
 

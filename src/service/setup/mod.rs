@@ -93,7 +93,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
             "`pkgctl setup` writes to /etc and starts services: run it as root; nothing was changed".into(),
         ));
     }
-    if !verb.configure_only && !Path::new("/run/systemd/system").is_dir() {
+    if !verb.configure_only && !crate::host::systemd::is_booted() {
         return Err(Failed::usage(
             "systemd is not running; nothing was changed. `pkgctl serve DIR` runs a node in the foreground".into(),
         ));
