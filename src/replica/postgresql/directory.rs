@@ -19,6 +19,8 @@ use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId};
 use crate::package::kind::PostgresqlResource;
 
+/// PostgreSQL's control file, relative to the data directory.
+pub(super) const CONTROL: &str = "global/pg_control";
 /// The marker file, which contains a random number and the log index of the last rebuild.
 const MARKER: &str = "pkgctl.id";
 /// In the work directory during a rewind, and after a failed one.
@@ -73,7 +75,7 @@ impl Directory {
         }
         // The control file begins with the system identifier.
         let mut identifier = [0; 8];
-        let control = File::open(self.data.join("global/pg_control")).and_then(|mut it| it.read_exact(&mut identifier));
+        let control = File::open(self.data.join(CONTROL)).and_then(|mut it| it.read_exact(&mut identifier));
         if control.is_err() || !self.data.join("PG_VERSION").exists() {
             return Ok((Content::Damaged, LogIndex(0)));
         }
@@ -316,7 +318,7 @@ mod tests {
         assert_eq!(content(), Content::Empty);
         fs::create_dir_all(directory.data.join("global")).unwrap();
         assert_eq!(content(), Content::Damaged);
-        fs::write(directory.data.join("global/pg_control"), 7_u64.to_ne_bytes()).unwrap();
+        fs::write(directory.data.join(CONTROL), 7_u64.to_ne_bytes()).unwrap();
         fs::write(directory.data.join("PG_VERSION"), "15\n").unwrap();
         assert_eq!(content(), Content::Data { dataset: 7, id: None });
 

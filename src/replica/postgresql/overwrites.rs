@@ -12,14 +12,13 @@ use std::time::SystemTime;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, birth_time, names};
+use super::directory::{CONTROL, Directory, birth_time, names};
 use super::relations;
 use super::wal::Control;
 use crate::engine::replication::CopyId;
 
 /// In the work directory from a stop until the next start.
 const NOTE: &str = "file-times";
-const CONTROL: &str = "global/pg_control";
 const TRANSACTION_DIRECTORIES: [&str; 4] = ["pg_xact", "pg_multixact/offsets", "pg_multixact/members", "pg_twophase"];
 
 #[derive(Serialize, Deserialize)]

@@ -147,8 +147,11 @@ pub(super) async fn lacks_file_of(site: &Installation, primary: &mut Link) -> Re
         }
         paths.join(",")
     });
-    // A dropped relation's file is empty until the next checkpoint removes it.
     let paths = vanished.await?;
+    if paths.is_empty() {
+        return Ok(false);
+    }
+    // A dropped relation's file is empty until the next checkpoint removes it.
     let select =
         format!("SELECT bool_or((pg_stat_file(path, true)).size > 0) FROM unnest(ARRAY[{paths}]::text[]) path");
     Ok(primary.execute(&select, QUICK).await? == "t")

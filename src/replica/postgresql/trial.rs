@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use super::access::{block, with_block};
-use super::directory::Directory;
+use super::directory::{CONTROL, Directory};
 use super::installation::{Installation, TOOL_LIMIT};
 use super::own_files;
 use super::settings::{AUTO_CONF, accepted, with_settings};
@@ -53,8 +53,7 @@ impl Trial {
             fs::create_dir(path.join(name))?;
         }
         fs::write(path.join("recovery.conf"), "")?;
-        let has_data =
-            ["PG_VERSION", "global/pg_control"].iter().all(|name| fs::copy(data.join(name), path.join(name)).is_ok());
+        let has_data = ["PG_VERSION", CONTROL].iter().all(|name| fs::copy(data.join(name), path.join(name)).is_ok());
         let previous = accepted(&real.directory);
         let old = fs::read(data.join(AUTO_CONF)).unwrap_or_default();
         let new = with_settings(&old, &configuration.settings, |name| previous.settings.contains_key(name));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::directory::names;
+use super::directory::{CONTROL, names};
 use super::timeline::{History, parse_lsn};
 
 const SEGMENT_HEADER: u64 = 40;
@@ -62,7 +62,7 @@ impl Control {
         if let Some(redo) = String::from_utf8_lossy(&label).split_whitespace().find_map(parse_lsn) {
             return Ok(Self { state: ControlState::Backup, redo });
         }
-        let path = data.join("global/pg_control");
+        let path = data.join(CONTROL);
         let bytes = read_at(&path, 0, 48).with_context(|| format!("cannot read {}", path.display()))?;
         let state = match u32::from_ne_bytes(field(&bytes, 16)) {
             1 => ControlState::StoppedPrimary,
