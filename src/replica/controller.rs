@@ -171,6 +171,7 @@ async fn control(driver: &mut impl Driver, shared: &Shared) -> Result<()> {
             leading = None;
             shared.release(Some(why));
         }
+        shared.pass_binding.set(now.binding);
         let pause = match passed {
             Err(error) if error.is::<Fatal>() => return Err(error),
             passed => note_problem(shared, &mut problem, passed),

@@ -11,7 +11,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-use crate::engine::replication::{Binding, Details, Guidance, Observation, Orders};
+use crate::engine::replication::{Binding, Details, Guidance, Observation, Orders, Role};
 use crate::engine::{Token, codec};
 use crate::host::clock::boot_now;
 use crate::host::packets::{PacketListener, Packets, Wait, watched};
@@ -44,6 +44,8 @@ pub(super) struct Shared {
     pub driver_reports_binding: Cell<bool>,
     /// Requests that wait for the error, if any, of the next reload.
     pub reloads: RefCell<Vec<oneshot::Sender<Option<String>>>>,
+    /// The binding under which the last completed pass began.
+    pub pass_binding: Cell<Option<Binding>>,
     seen: watch::Sender<Observation>,
     anchor: RefCell<Option<Anchor>>,
 }
@@ -124,11 +126,22 @@ impl Shared {
         self.confirm_tie();
         let needs_tie = || is_monitor && self.anchor.borrow().as_ref().is_some_and(|it| !is_tied(it.pipe.as_fd()));
         let mut seen = self.seen.subscribe();
-        let is_news = |seen: &Observation| known.as_ref().is_none_or(|known| seen.is_news(known)) || needs_tie();
+        let answer = |seen: &Observation| if is_monitor { seen.clone() } else { self.without_earlier_problem(seen) };
+        let is_news =
+            |seen: &Observation| known.as_ref().is_none_or(|known| answer(seen).is_news(known)) || needs_tie();
         drop(timeout(EXCHANGE_WAIT, seen.wait_for(is_news)).await);
         let anchor = self.anchor.borrow();
         let pipe: Vec<_> = anchor.iter().filter(|_| needs_tie()).map(|anchor| anchor.pipe.as_fd()).collect();
-        Ok(connection.get_ref().send(&codec::encode(&*self.seen.borrow()), &pipe, None, Wait::No)?)
+        Ok(connection.get_ref().send(&codec::encode(&answer(&self.seen.borrow())), &pipe, None, Wait::No)?)
+    }
+
+    /// The agent abandons the promotion of a stopped copy that has a problem, so only a pass for that promotion may report one.
+    /// Without positions, the problem explains a failed health check.
+    fn without_earlier_problem(&self, seen: &Observation) -> Observation {
+        let binding = self.inputs.borrow().binding;
+        let is_current = binding.is_some() && binding == self.pass_binding.get();
+        let is_relevant = is_current || seen.role != Role::Stopped || seen.positions.is_none();
+        Observation { problem: seen.problem.clone().filter(|_| is_relevant), ..seen.clone() }
     }
 
     /// A binding counts only once the kernel is known to enforce it.

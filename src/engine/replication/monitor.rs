@@ -327,10 +327,7 @@ pub(crate) fn promotion_blocker(
     let refusal = group.refusal(me, seen.content).filter(|_| seen.activity.is_none());
     let why = refusal.or_else(|| is_reverted(group, seen).then(|| "has a copy that was reverted".to_owned()));
     let why = why.or_else(|| missing_handover(group, me, seen));
-    // A seed asks for no rebuild, so this is the controller's verdict on the data from before the seed.
-    let is_rejected = seen.needs_rebuild && matches!(seen.content, Content::Data { id: None, .. });
-    let is_outdated = is_rejected && group.stored.dataset.is_none();
-    let failure = seen.problem.clone().filter(|_| seen.role == Role::Stopped && !seen.is_in_use && !is_outdated);
+    let failure = seen.problem.clone().filter(|_| seen.role == Role::Stopped && !seen.is_in_use);
     why.map(|why| format!("{} {why}", state.name_of(me))).or(failure)
 }
 

@@ -109,13 +109,9 @@ impl Postgresql {
             let is_awaited = candidacy.is_some() || orders.min_copies > 1;
             self.shut_down(if is_awaited { RECEIVERS_GRACE } else { ARCHIVER_GRACE }).await?;
         }
-        let had_defect = self.defect.take().is_some();
+        self.defect = None;
         if self.server.is_none() && orders.state.is_some() {
             self.defect = self.find_stopped_defect(orders).await?;
-            // The agent would mistake the outdated problem for a failed start.
-            if had_defect && self.defect.is_none() {
-                self.shared.observe(|seen| seen.problem = None);
-            }
             self.detect_manual_promotion(orders).await?;
         }
         let (content, rebuilt) = self.inspect()?;
