@@ -244,7 +244,19 @@ impl Bench {
         Some(code.unwrap_or_else(|| panic!("no answer: {said}")))
     }
 
-    fn json(&self, words: &[&str]) -> Value {
+    /// The body of a successful GET on a node's API socket. For frequent polls, because the CLI takes two process starts.
+    pub fn get(&self, node: &str, path: &str) -> Option<Value> {
+        let mut stream = UnixStream::connect(self.lab.place(node).disk.join("run/pkgctl/api.sock")).ok()?;
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream
+            .write_all(format!("GET {path} HTTP/1.1\r\nHost: pkgctl\r\nConnection: close\r\n\r\n").as_bytes())
+            .ok()?;
+        let response = std::io::read_to_string(stream).ok()?;
+        let (_, body) = response.strip_prefix("HTTP/1.1 200")?.split_once("\r\n\r\n")?;
+        serde_json::from_str(body).ok()
+    }
+
+    pub fn json(&self, words: &[&str]) -> Value {
         // Use the first node that has a current view, because nodes may be down or cut off.
         for node in &self.nodes {
             if self.lab.init_pid(node).is_err() {
@@ -305,7 +317,7 @@ impl Bench {
             assert!(waited < PATIENCE * 2, "waited in vain: {what}");
             // Most conditions run the CLI. Without a backoff, every waiting test would occupy a core.
             #[expect(clippy::disallowed_methods, reason = "a polling interval")]
-            std::thread::sleep((waited / 4).clamp(Duration::from_millis(2), Duration::from_millis(100)));
+            std::thread::sleep((waited / 4).clamp(Duration::from_millis(10), Duration::from_millis(250)));
         }
     }
 

@@ -42,9 +42,9 @@ pub struct Pair {
 
 /// One copy, as `replica status` shows it.
 pub fn copy(bench: &Bench, node: &str) -> Value {
-    let (_, said) = bench.try_ctl("n3", &["replica", "status", "testpkg1", "--json"]);
-    let all: Value = said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap_or_default();
-    all["replicas"].as_array().into_iter().flatten().find(|copy| copy["node"] == node).cloned().unwrap_or_default()
+    let all = bench.get("n3", "/v1/replicas").unwrap_or_default();
+    let mut copies = all.as_array().into_iter().flatten();
+    copies.find(|copy| copy["package"] == "testpkg1" && copy["node"] == node).cloned().unwrap_or_default()
 }
 
 /// Waits until a copy has this role and status.
@@ -232,6 +232,8 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
     pair.is_served_by("n1");
     expect(pair.ctl("doctor"), 1, "the copy of 'testpkg1' on n2 is stopped, stale");
     expect(pair.ctl("why testpkg1"), 0, "(primary, in sync");
+    let shown = || bench.json(&["replica", "status", "testpkg1"])["replicas"][1].take();
+    bench.until("the command shows the stale copy", || shown()["status"] == "stale" && shown() == copy(bench, "n2"));
 
     lab.power_off("n1").unwrap();
     lab.power_on("n2").unwrap();
@@ -258,6 +260,8 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
     lab.power_off("n2").unwrap();
     lab.power_on("n1").unwrap();
     bench.until("the package waits for n2", || pair.ctl("status testpkg1").1.contains("no current copy is available"));
+    // This problem must not count as a failure of the seed.
+    pair.until_reported("n1", "problem", "cannot reach n2");
     expect(pair.ctl("replica seed testpkg1 --from n1 --accept-loss"), 0, "runs on n1");
     assert!(pair.database.lost_writes(lab, Database::address(), &pair.writer).unwrap() >= 5);
     lab.power_on("n2").unwrap();

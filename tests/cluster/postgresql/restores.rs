@@ -131,7 +131,7 @@ fn an_interrupted_restore_in_place_is_cloned_before_it_joins() {
 
     pair.halt();
     pair.shell("n1", &format!("truncate -s 0 {file}"));
-    pair.ctl("run testpkg1");
+    expect(pair.ctl("run testpkg1"), 0, "runs on n2");
     pair.is_whole_with("n2");
     assert_eq!(pair.sql("n2", "SELECT count(*) FROM orders").as_deref(), Ok("2"), "an overwritten primary");
 }
