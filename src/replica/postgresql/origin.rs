@@ -14,7 +14,7 @@ use super::config::PASSFILE;
 use super::directory::{Directory, digest};
 use super::locations::{self, Defect};
 use super::readiness::find_defect;
-use super::{Postgresql, overwrites};
+use super::{Postgresql, overwrites, relations};
 use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId, Orders};
 use crate::host::clock::boot_now;
@@ -88,6 +88,10 @@ impl Postgresql {
         let is_from_earlier_release = note.is_none() && directory.work.join(PASSFILE).exists();
         let mut accepted = note.unwrap_or_default();
         if is_from_earlier_release || self.guidance_for_copy().is_some() {
+            // The copy was moved beside the work directory of an earlier one, whose files it does not have.
+            if accepted.id.is_some() && accepted.id != directory.id() && relations::lost(&directory.data).is_none() {
+                locations::forget_identities(directory)?;
+            }
             accepted.id = directory.id();
         }
         record(directory, &accepted).map(|()| accepted)

@@ -43,6 +43,15 @@ fn is_cloned_after_reboot(pair: &Pair, deleted: &str) -> bool {
     is_cloned_first(pair, || _ = lab.power_on("n2").unwrap())
 }
 
+/// Waits for a check of a node's files, which the listing of a new table proves. The primary is n1.
+pub(super) fn assert_stays_intact(pair: &Pair, node: &str, table: &str) {
+    pair.sql("n1", &format!("CREATE TABLE {table} AS SELECT 1")).unwrap();
+    pair.until_sql(node, &format!("TABLE {table}"), "1");
+    listed_file(pair, node, table);
+    assert_eq!(pair.shell(node, "cat main/pgsql_tmp.lost main/pgsql_tmp.overwritten 2>/dev/null || true"), "");
+    pair.is_whole_with("n1");
+}
+
 fn a_seed_keeps_replaced_data(pair: &Pair) {
     pair.halt();
     for node in ["n1", "n2"] {
@@ -75,10 +84,12 @@ fn a_restored_replica_is_cloned_before_it_joins() {
     pair.configure("n2", "max_files_per_process = 900");
     pair.until_reported("n2", "pending_restart", "max_files_per_process");
     assert_eq!(copy(&pair.bench, "n2")["pending_restart"], serde_json::json!(["max_files_per_process"]));
+    let clones = pair.clones("n2");
     pair.halt();
     pair.shell("n2", "rm main; mv disk/main main");
     expect(pair.ctl("run testpkg1"), 0, "runs on n1");
-    pair.is_whole_with("n1");
+    assert_stays_intact(&pair, "n2", "moved");
+    assert_eq!(pair.clones("n2"), clones, "a move back beside the work directory of the earlier copy");
 
     a_seed_keeps_replaced_data(&pair);
     assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
