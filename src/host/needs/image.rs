@@ -10,7 +10,7 @@ use crate::package::kind::container::PODMAN;
 
 /// The ID of an image. None if Podman is missing, which has its own finding.
 pub(super) async fn id(image: &str) -> Result<Option<String>, Problem> {
-    if !["/run/systemd/system", "/sys/fs/cgroup/cgroup.controllers"].iter().all(|path| Path::new(path).exists()) {
+    if !crate::host::systemd::is_booted() || !Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
         let remedy = "run the node with systemd, and boot it with systemd.unified_cgroup_hierarchy=1";
         return Err(("containers need systemd and cgroups v2".to_owned(), remedy.to_owned()));
     }
