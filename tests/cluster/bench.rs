@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::cell::Cell;
+use std::fmt::Display;
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
@@ -311,10 +312,16 @@ impl Bench {
 
     #[track_caller]
     pub fn until(&self, what: &str, condition: impl Fn() -> bool) {
+        self.until_observed(what, condition, |holds| *holds);
+    }
+
+    /// Like [`Self::until`], but a failure shows the last observation.
+    #[track_caller]
+    pub fn until_observed<T: Display>(&self, what: &str, observe: impl Fn() -> T, is_expected: impl Fn(&T) -> bool) {
         let since = Moment::now();
-        while !condition() {
+        while let Some(observed) = Some(observe()).filter(|observed| !is_expected(observed)) {
             let waited = Moment::now().since(since);
-            assert!(waited < PATIENCE * 2, "waited in vain: {what}");
+            assert!(waited < PATIENCE * 2, "waited in vain: {what}; last observed: {observed}");
             // Most conditions run the CLI. Without a backoff, every waiting test would occupy a core.
             #[expect(clippy::disallowed_methods, reason = "a polling interval")]
             std::thread::sleep((waited / 4).clamp(Duration::from_millis(10), Duration::from_millis(250)));

@@ -42,17 +42,21 @@ pub struct Pair {
 
 /// One copy, as `replica status` shows it.
 pub fn copy(bench: &Bench, node: &str) -> Value {
-    let all = bench.get("n3", "/v1/replicas").unwrap_or_default();
+    // The CLI retries during an election.
+    let from_cli = || {
+        let (_, output) = bench.try_ctl("n3", &["replica", "status", "testpkg1", "--json"]);
+        output.lines().find_map(|line| Some(serde_json::from_str::<Value>(line).ok()?.get("replicas")?.clone()))
+    };
+    let all = bench.get("n3", "/v1/replicas").or_else(from_cli).unwrap_or_default();
     let mut copies = all.as_array().into_iter().flatten();
     copies.find(|copy| copy["package"] == "testpkg1" && copy["node"] == node).cloned().unwrap_or_default()
 }
 
 /// Waits until a copy has this role and status.
+#[track_caller]
 pub fn until_copy(bench: &Bench, node: &str, role: &str, status: &str) {
-    bench.until(&format!("the copy on {node} is {role} and {status}"), || {
-        let copy = copy(bench, node);
-        copy["role"] == role && copy["status"] == status
-    });
+    let what = format!("the copy on {node} is {role} and {status}");
+    bench.until_observed(&what, || copy(bench, node), |copy| copy["role"] == role && copy["status"] == status);
 }
 
 pub fn installed() -> Option<Database> {
@@ -233,7 +237,9 @@ fn a_stale_or_wiped_copy_is_never_promoted() {
     expect(pair.ctl("doctor"), 1, "the copy of 'testpkg1' on n2 is stopped, stale");
     expect(pair.ctl("why testpkg1"), 0, "(primary, in sync");
     let shown = || bench.json(&["replica", "status", "testpkg1"])["replicas"][1].take();
-    bench.until("the command shows the stale copy", || shown()["status"] == "stale" && shown() == copy(bench, "n2"));
+    bench.until_observed("the command shows the stale copy", shown, |it| {
+        it["status"] == "stale" && *it == copy(bench, "n2")
+    });
 
     lab.power_off("n1").unwrap();
     lab.power_on("n2").unwrap();

@@ -177,7 +177,7 @@ impl Pair {
     #[track_caller]
     pub(super) fn until_reported(&self, node: &str, field: &str, text: &str) {
         let what = format!("'{field}' of {node} contains {text}");
-        self.bench.until(&what, || copy(&self.bench, node)[field].to_string().contains(text));
+        self.bench.until_observed(&what, || copy(&self.bench, node), |copy| copy[field].to_string().contains(text));
     }
 
     /// Asserts that an observation keeps its value throughout a period in which a timeout would expire.
