@@ -5,6 +5,7 @@
 //! - [`sched`]: real-time scheduling, memory locking and OOM protection, and resetting them for child programs.
 //! - [`process`]: pidfd handles, which prevent signalling a reused PID.
 //! - `procfs`: information about other processes. `listeners`: the ports on which they accept clients.
+//! - `write_events`: writes to files from outside the PID namespace.
 //! - `containment`: checks that lease expiry would kill all processes of a resource.
 //! - `loopback_demo`: recognizes the demo's nodes that run without namespaces.
 //! - [`kill_timer`]: a kernel timer that kills its own process at an absolute time.
@@ -72,3 +73,4 @@ pub mod units;
 pub mod users;
 pub(crate) mod uuid;
 pub mod watchdog;
+pub(crate) mod write_events;

@@ -22,7 +22,7 @@ use crate::package::kind::PostgresqlResource;
 /// PostgreSQL's control file, relative to the data directory.
 pub(super) const CONTROL: &str = "global/pg_control";
 /// The marker file, which contains a random number and the log index of the last rebuild.
-const MARKER: &str = "pkgctl.id";
+pub(super) const MARKER: &str = "pkgctl.id";
 /// In the work directory during a rewind, and after a failed one.
 const REWINDING: &str = "rewinding";
 /// In the work directory from a promotion without a claim until the copy is cloned or seeded.

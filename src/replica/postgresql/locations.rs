@@ -13,8 +13,8 @@ use nix::sys::stat::futimens;
 use nix::sys::time::TimeSpec;
 
 use super::directory::{Directory, birth_time, names, remove_all, sync_parent};
-use super::relations;
 use super::wal::is_segment_name;
+use super::{relations, write_monitor};
 use crate::host::clock::wall_now;
 
 /// The links in a data directory, such as `pg_tblspc/16384`, with their targets.
@@ -52,6 +52,15 @@ pub(super) enum Defect {
     RevertedTablespace(PathBuf),
     #[error("the file {} was deleted or replaced, but the database still needs it", .0.display())]
     LostFile(PathBuf),
+    #[error("the file {} was overwritten by another program", .0.display())]
+    OverwrittenFile(PathBuf),
+}
+
+impl Defect {
+    /// The write may have been harmless, so the last primary may run with this defect while no standby can take over.
+    pub(super) fn is_overwrite(&self) -> bool {
+        matches!(self, Self::OverwrittenFile(_))
+    }
 }
 
 pub(super) fn links(data: &Path) -> Links {
@@ -94,8 +103,8 @@ pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
 }
 
 /// Uses the filesystem's clock, as the server's own changes do. The time must be durable before it is recorded.
-fn stamp(version_directory: &Path) -> Result<SystemTime> {
-    let file = fs::File::open(version_directory)?;
+pub(super) fn stamp(path: &Path) -> Result<SystemTime> {
+    let file = fs::File::open(path)?;
     futimens(&file, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW)?;
     let time = file.metadata()?.modified()?;
     file.sync_all()?;
@@ -182,7 +191,8 @@ pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
             is_reverted(&found, stamps.get(&link).copied()).then_some(Defect::RevertedTablespace(location))
         }
     };
-    links.into_iter().find_map(check).or_else(|| relations::lost(data).map(Defect::LostFile))
+    let missing = links.into_iter().find_map(check).or_else(|| relations::lost(data).map(Defect::LostFile));
+    missing.or_else(|| write_monitor::overwritten(data).map(Defect::OverwrittenFile))
 }
 
 /// Former contents that had to stay inside a location, where `pg_rewind` would delete them.

@@ -1,6 +1,7 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `origin`, `overwrites`, `locations`, `relations` and `own_files`; `wal` and `timeline` read the log.
+//! - Files: `installation`, `directory`, `origin`, `overwrites`, `write_monitor`, `locations`, `relations` and `own_files`; `wal` and
+//!   `timeline` read the log.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
@@ -47,6 +48,7 @@ mod timeline;
 mod trial;
 mod upstream;
 mod wal;
+mod write_monitor;
 
 use std::cell::Cell;
 use std::fs;
@@ -76,6 +78,7 @@ use self::settings::Rejection;
 use self::sql::Link;
 use self::standby::Standby;
 use self::survey::Survey;
+use self::write_monitor::WriteMonitor;
 use super::controller::{Driver, Fatal, Resigned};
 use super::server::Shared;
 use crate::engine::BootTime;
@@ -103,6 +106,8 @@ pub(super) struct Postgresql {
     archiver: Archiver,
     survey: Survey,
     readiness: Readiness,
+    /// None without fanotify.
+    write_monitor: Option<WriteMonitor>,
     /// The defect of the stopped copy.
     defect: Option<Defect>,
     seed_warning: Option<Warning>,
@@ -124,6 +129,7 @@ impl Postgresql {
         let listen =
             |port| health_port::listen_everywhere(port).with_context(|| format!("cannot listen on read_port {port}"));
         let read_socket = database.read_port.map(listen).transpose()?;
+        let write_events = write_monitor::open_events();
         become_user(credentials).with_context(|| format!("cannot become user {}", database.user))?;
         let site = Installation::locate(&database)?;
         shared.observe(|seen| seen.positions = Some(Positions::default()));
@@ -145,6 +151,7 @@ impl Postgresql {
             archiver: Archiver::default(),
             survey: Survey::default(),
             readiness: Readiness::default(),
+            write_monitor: write_events.map(|events| WriteMonitor::new(events, &site)),
             defect: None,
             seed_warning: None,
             configuration: settings::accepted(&site.directory),

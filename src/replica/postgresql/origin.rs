@@ -14,9 +14,9 @@ use super::config::PASSFILE;
 use super::directory::{Directory, digest};
 use super::locations::{self, Defect};
 use super::readiness::find_defect;
-use super::{Postgresql, overwrites, relations};
+use super::{Postgresql, overwrites, relations, write_monitor};
 use crate::engine::LogIndex;
-use crate::engine::replication::{Content, CopyId, Orders};
+use crate::engine::replication::{Content, CopyId, Orders, SyncState};
 use crate::host::clock::boot_now;
 use crate::replica::controller::log;
 
@@ -35,6 +35,7 @@ struct Accepted {
 /// Records the copy on disk as this node's own.
 pub(super) fn accept(directory: &Directory) -> Result<()> {
     overwrites::forget(directory)?;
+    write_monitor::forget(directory)?;
     record(directory, &Accepted { id: directory.id(), backup_label: backup_label(directory) })
 }
 
@@ -71,7 +72,8 @@ impl Postgresql {
         if id.is_none() || id != accepted.id {
             return Ok(replaced);
         }
-        let defect = find_defect(&self.site).await?;
+        let is_last_primary = orders.upstream.is_none() && orders.state == Some(SyncState::InSync);
+        let defect = find_defect(&self.site).await?.filter(|defect| !(defect.is_overwrite() && is_last_primary));
         // The wrong disk may be mounted, and outside writes are protected by the id.
         if defect.is_some() || directory.has_outside_writes() {
             return Ok(defect);
@@ -108,7 +110,8 @@ impl Postgresql {
         if is_idle && self.standby.next_search > Some(boot_now()) {
             return Ok(None);
         }
-        let file = spawn_blocking(move || overwrites::find(&directory)).await?;
+        let version = self.site.version;
+        let file = spawn_blocking(move || overwrites::find(&directory, version)).await?;
         self.standby.next_search = Some(boot_now() + SEARCH_EVERY);
         Ok(file.map(|file| format!("{} was overwritten while the server was stopped", file.display())))
     }

@@ -2,28 +2,41 @@
 //!
 //! The files' times are recorded after each stop. The server and PostgreSQL's offline tools also write the control file, so a file
 //! that has changed without it was written by another program. None of them sets a modification time back.
+//!
+//! A crash leaves no such record, so the times are also recorded while the server runs. That record's own modification time is a
+//! heartbeat, and the server explains no write long after the last one.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-use super::directory::{CONTROL, Directory, birth_time, names};
-use super::relations;
-use super::wal::Control;
+use super::directory::{CONTROL, Directory, MARKER, birth_time, names};
+use super::wal::{Control, ControlState, Wal};
+use super::{locations, relations};
 use crate::engine::replication::CopyId;
 
-/// In the work directory from a stop until the next start.
+/// In the work directory.
 const NOTE: &str = "file-times";
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+const RECORD_EVERY: Duration = Duration::from_secs(60);
+/// How long a server may still write after its last heartbeat, WAL record or control file update.
+const LAST_WRITE_WITHIN: Duration = Duration::from_secs(10);
+/// Up to this long after the last heartbeat, newer WAL indicates a stalled controller. Later, it was restored.
+const STALL_MAX: Duration = Duration::from_secs(60);
 const TRANSACTION_DIRECTORIES: [&str; 4] = ["pg_xact", "pg_multixact/offsets", "pg_multixact/members", "pg_twophase"];
 
 #[derive(Serialize, Deserialize)]
 struct Recorded {
     id: Option<CopyId>,
+    #[serde(default)]
+    is_running: bool,
     control: ControlFile,
     /// By path, relative to the data directory.
     files: BTreeMap<String, Times>,
@@ -34,33 +47,82 @@ struct Times {
     modified: SystemTime,
     /// In seconds and nanoseconds.
     changed: (i64, i64),
+    size: Option<u64>,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
 struct ControlFile {
     born: Option<u128>,
     is_primary: bool,
+    #[serde(default)]
+    is_stopped: bool,
     redo: u64,
     modified: SystemTime,
 }
 
+/// The writes since a record that PostgreSQL's own programs explain.
+#[derive(Clone, Copy, Default)]
+struct Explained {
+    /// The server that was running at the time of the record had crashed by then.
+    crashed_by: Option<SystemTime>,
+    /// The period in which other servers or offline tools ran.
+    since: Option<SystemTime>,
+    until: Option<SystemTime>,
+    /// Only `pg_checksums` has run.
+    keeps_sizes: bool,
+    /// Even the copy's marker has changed since the crash, as by `chown -R`.
+    has_new_attributes: bool,
+}
+
 impl Times {
+    /// For a file that a running server has created since the last record.
+    const UNRECORDED: Self = Self { modified: SystemTime::UNIX_EPOCH, changed: (0, 0), size: None };
+
     fn read(path: &Path) -> Option<Self> {
         let metadata = fs::metadata(path).ok()?;
-        Some(Self { modified: metadata.modified().ok()?, changed: (metadata.ctime(), metadata.ctime_nsec()) })
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
+        Some(Self { modified: metadata.modified().ok()?, changed, size: Some(metadata.len()) })
+    }
+
+    fn is_changed_after(self, time: Option<SystemTime>) -> bool {
+        time.is_some_and(|time| SystemTime::UNIX_EPOCH + Duration::from_secs(self.changed.0.unsigned_abs()) > time)
     }
 
     /// `chown` alters only the change time. A power failure can set both times back.
-    fn is_overwritten_since(self, recorded: Self, in_use_since: Option<SystemTime>) -> bool {
-        let is_explained = in_use_since.is_some_and(|since| self.modified >= since.max(recorded.modified));
-        self.changed > recorded.changed && self.modified != recorded.modified && !is_explained
+    fn is_overwritten_since(self, recorded: Self, explained: Explained) -> bool {
+        let is_before_crash = Some(self.modified) <= explained.crashed_by;
+        let is_in_period = explained.since.is_some_and(|since| self.modified >= since)
+            && explained.until.is_none_or(|until| self.modified <= until);
+        let has_wrong_size = explained.keeps_sizes && recorded.size.is_some() && self.size != recorded.size;
+        let is_explained = self.modified > recorded.modified && (is_before_crash || (is_in_period && !has_wrong_size));
+        // The file's modification time at the crash is unknown, so a restored one need not be earlier than the recorded one.
+        let is_backdated =
+            is_before_crash && self.is_changed_after(explained.crashed_by) && !explained.has_new_attributes;
+        self.changed > recorded.changed && (is_backdated || (self.modified != recorded.modified && !is_explained))
     }
 }
 
 impl ControlFile {
     fn read(data: &Path) -> Result<Self> {
         let (metadata, Control { state, redo }) = (fs::metadata(data.join(CONTROL))?, Control::read(data)?);
-        Ok(Self { born: birth_time(&metadata), is_primary: state.is_primary(), redo, modified: metadata.modified()? })
+        Ok(Self {
+            born: birth_time(&metadata),
+            is_primary: state.is_primary(),
+            is_stopped: matches!(state, ControlState::StoppedPrimary | ControlState::StoppedReplica),
+            redo,
+            modified: metadata.modified()?,
+        })
+    }
+
+    fn explains(&self, recorded: &Self, manual_start: Option<SystemTime>, crashed_by: Option<SystemTime>) -> Explained {
+        let is_from_later_run = manual_start.is_some() || Some(self.modified) > crashed_by;
+        Explained {
+            crashed_by,
+            since: self.in_use_since(recorded, manual_start).filter(|_| is_from_later_run),
+            until: self.is_stopped.then(|| self.modified + LAST_WRITE_WITHIN),
+            keeps_sizes: manual_start.is_none() && recorded.is_stopped && self.is_stopped && self.redo == recorded.redo,
+            has_new_attributes: false,
+        }
     }
 
     /// Since when PostgreSQL's own programs may have written files; none if they have not run.
@@ -80,29 +142,66 @@ impl ControlFile {
     }
 }
 
-/// The names of relations' forks and of transaction status files begin with a hexadecimal digit. The others are caches.
-fn is_permanent(name: &str) -> bool {
-    name.starts_with(|first: char| first.is_ascii_hexdigit()) || ["pg_control", "pg_filenode.map"].contains(&name)
+/// Whether the name is that of a relation's fork, a transaction status file or a control file. Caches, free space maps and spare
+/// copies such as `16384.bak` do not count.
+pub(super) fn is_permanent(name: &str) -> bool {
+    let (fork, segment) = name.split_once('.').unwrap_or((name, "0"));
+    let number = ["_vm", "_init"].iter().find_map(|suffix| fork.strip_suffix(suffix)).unwrap_or(fork);
+    let is_number = !number.is_empty() && number.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'A'..=b'F'));
+    (is_number && segment.parse::<u16>().is_ok()) || ["pg_control", "pg_filenode.map"].contains(&name)
+}
+
+/// The directories of permanent files, relative to the data directory.
+pub(super) fn permanent_directories(data: &Path, version: u32) -> impl Iterator<Item = String> {
+    relations::directories(data, version).chain(TRANSACTION_DIRECTORIES.map(str::to_owned))
+}
+
+fn read_times(directory: &Directory, version: u32, is_running: bool) -> Result<Recorded> {
+    let data = &directory.data;
+    let mut recorded =
+        Recorded { id: directory.id(), is_running, control: ControlFile::read(data)?, files: BTreeMap::new() };
+    for parent in permanent_directories(data, version) {
+        for name in names(&data.join(&parent)).into_iter().filter(|name| is_permanent(name)) {
+            let path = format!("{parent}/{name}");
+            recorded.files.extend(Times::read(&data.join(&path)).map(|times| (path, times)));
+        }
+    }
+    Ok(recorded)
 }
 
 /// Records the times, unless a server uses the files meanwhile.
-pub(super) fn record(directory: &Directory, version: u32) -> Result<()> {
-    let data = &directory.data;
-    let control = ControlFile::read(data)?;
+pub(super) fn record_stopped(directory: &Directory, version: u32) -> Result<()> {
     if directory.is_in_use() {
         return Ok(());
     }
-    let mut files = BTreeMap::new();
-    for parent in relations::directories(data, version).chain(TRANSACTION_DIRECTORIES.map(str::to_owned)) {
-        for name in names(&data.join(&parent)).into_iter().filter(|name| is_permanent(name)) {
-            let path = format!("{parent}/{name}");
-            files.extend(Times::read(&data.join(&path)).map(|times| (path, times)));
-        }
-    }
-    if ControlFile::read(data)? != control {
+    let recorded = read_times(directory, version, false)?;
+    if directory.is_in_use() || ControlFile::read(&directory.data)? != recorded.control {
         return Ok(());
     }
-    directory.write_note(NOTE, &Recorded { id: directory.id(), control, files })
+    directory.write_note(NOTE, &recorded)
+}
+
+/// Runs as long as the server. On a full disk, which is reported separately, the earlier record keeps its heartbeat.
+pub(super) async fn track(directory: Directory, version: u32) {
+    let record = async {
+        loop {
+            let source = directory.clone();
+            // In two steps, so that a listing that outlasts the server does not replace the record of its stop.
+            if let Ok(Ok(recorded)) = spawn_blocking(move || read_times(&source, version, true)).await {
+                let directory = directory.clone();
+                let _ = spawn_blocking(move || directory.write_note(NOTE, &recorded)).await;
+            }
+            sleep(RECORD_EVERY).await;
+        }
+    };
+    let heartbeat = async {
+        loop {
+            sleep(HEARTBEAT_EVERY).await;
+            let note = directory.work.join(NOTE);
+            let _ = spawn_blocking(move || locations::stamp(&note)).await;
+        }
+    };
+    tokio::select! { () = record => {}, () = heartbeat => {} }
 }
 
 /// Accepts the files as they are.
@@ -110,23 +209,39 @@ pub(super) fn forget(directory: &Directory) -> Result<()> {
     directory.remove_note(NOTE)
 }
 
-/// An overwritten file. Deleted files are left to `relations`, because the database may not need them.
-pub(super) fn find(directory: &Directory) -> Option<PathBuf> {
+/// The time by which the server of the record had exited.
+fn crashed_by(directory: &Directory) -> Option<SystemTime> {
+    let heartbeat = fs::metadata(directory.work.join(NOTE)).ok()?.modified().ok()?;
+    let wal = Wal::open(&directory.data).and_then(|wal| wal.modified());
+    let wal = wal.filter(|wal| *wal <= heartbeat + STALL_MAX && directory.manual_start().is_none());
+    Some(wal.map_or(heartbeat, |wal| wal.max(heartbeat)) + LAST_WRITE_WITHIN)
+}
+
+/// An overwritten file. Deleted files are left to `relations`, because the database may not need them. If a crashed copy has none,
+/// its times are recorded as after a stop.
+pub(super) fn find(directory: &Directory, version: u32) -> Option<PathBuf> {
     let recorded = directory.note::<Recorded>(NOTE).filter(|recorded| recorded.id == directory.id())?;
-    let mut changed = Vec::new();
-    for (path, before) in recorded.files {
-        let path = directory.data.join(path);
-        changed.extend(Times::read(&path).filter(|now| *now != before).map(|now| (now, before, path)));
-    }
+    let current = read_times(directory, version, false).ok()?.files;
     // Read last, because a server may be started by hand at any time.
-    let since = ControlFile::read(&directory.data).ok()?.in_use_since(&recorded.control, directory.manual_start());
-    changed.into_iter().find(|(now, before, _)| now.is_overwritten_since(*before, since)).map(|(_, _, path)| path)
+    let crashed_by = if recorded.is_running { Some(crashed_by(directory)?) } else { None };
+    let control = ControlFile::read(&directory.data).ok()?;
+    let explained = Explained {
+        has_new_attributes: Times::read(&directory.data.join(MARKER))?.is_changed_after(crashed_by),
+        ..control.explains(&recorded.control, directory.manual_start(), crashed_by)
+    };
+    let found = current.into_iter().find(|(path, now)| {
+        let before = recorded.files.get(path).copied().or(recorded.is_running.then_some(Times::UNRECORDED));
+        before.is_some_and(|before| now.is_overwritten_since(before, explained))
+    });
+    if found.is_none() && recorded.is_running {
+        // If this fails, the earlier record still applies.
+        let _ = record_stopped(directory, version);
+    }
+    found.map(|(path, _)| directory.data.join(path))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn at(seconds: u64) -> SystemTime {
@@ -135,7 +250,7 @@ mod tests {
 
     #[test]
     fn only_a_write_that_no_server_explains_is_an_overwrite() {
-        let times = |modified, changed| Times { modified: at(modified), changed: (changed, 0) };
+        let times = |modified, changed| Times { modified: at(modified), changed: (changed, 0), size: None };
         // Without a server, with one since 7, and with one at any time.
         let cases = [
             ("chown", times(5, 9), [false, false, false]),
@@ -145,14 +260,65 @@ mod tests {
             ("a restore that preserves times", times(2, 9), [true, true, true]),
         ];
         for (what, now, expected) in cases {
-            let found = [None, Some(7), Some(0)].map(|since| now.is_overwritten_since(times(5, 5), since.map(at)));
+            let explained =
+                [None, Some(7), Some(0)].map(|since| Explained { since: since.map(at), ..Explained::default() });
+            let found = explained.map(|explained| now.is_overwritten_since(times(5, 5), explained));
             assert_eq!(found, expected, "{what}");
         }
     }
 
     #[test]
+    fn a_crashed_server_and_an_offline_tool_explain_only_their_own_writes() {
+        let file = |modified: u64, size| Times {
+            modified: at(modified),
+            changed: (modified.cast_signed(), 0),
+            size: Some(size),
+        };
+        let touched = |modified| Times { changed: (999, 0), ..file(modified, 8) };
+        let recorded = file(100, 8);
+        let control = |is_stopped, redo, time| ControlFile {
+            born: Some(1),
+            is_primary: true,
+            is_stopped,
+            redo,
+            modified: at(time),
+        };
+        let crash = control(false, 2, 140).explains(&control(false, 1, 90), None, Some(at(160)));
+        let chown = Explained { has_new_attributes: true, ..crash };
+        let manual = control(true, 3, 300).explains(&control(false, 1, 90), Some(at(200)), Some(at(160)));
+        let checksums = control(true, 1, 300).explains(&control(true, 1, 100), None, None);
+        let cases = [
+            ("a write before the crash", crash, file(155, 16), false),
+            ("chown after the crash", chown, touched(155), false),
+            ("cp after the crash", crash, file(161, 8), true),
+            ("cp -a and chown after the crash", chown, touched(50), true),
+            ("cp -a of the recorded version", crash, touched(100), true),
+            ("cp -a of a later version", crash, touched(130), true),
+            ("a start by hand after the crash", manual, file(250, 16), false),
+            ("cp after that server's stop", manual, file(320, 8), true),
+            ("pg_checksums", checksums, file(250, 8), false),
+            ("a shorter file before pg_checksums", checksums, file(250, 0), true),
+            ("cp after pg_checksums", checksums, file(320, 8), true),
+        ];
+        for (what, explained, now, expected) in cases {
+            assert_eq!(now.is_overwritten_since(recorded, explained), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn caches_and_spare_copies_are_not_permanent() {
+        for name in ["16384", "16384.12", "16384_vm", "16384_vm.1", "00AF", "pg_control"] {
+            assert!(is_permanent(name), "{name}");
+        }
+        for name in ["16384.bak", "16384.20270102", "16384_fsm", ".16384.Xk3", "bad", "t3_16384", "pg_internal.init"] {
+            assert!(!is_permanent(name), "{name}");
+        }
+    }
+
+    #[test]
     fn a_restored_control_file_is_no_evidence_of_a_server() {
-        let replica = |redo, time| ControlFile { born: Some(1), is_primary: false, redo, modified: at(time) };
+        let replica =
+            |redo, time| ControlFile { born: Some(1), is_primary: false, is_stopped: true, redo, modified: at(time) };
         let primary = |redo, time| ControlFile { is_primary: true, ..replica(redo, time) };
         let cases = [
             ("no change", replica(100, 5), replica(100, 5), None, None),

@@ -13,7 +13,7 @@ use crate::replica::tool;
 /// In the work directory during a rewind.
 const STASH: &str = "own";
 /// The beginnings of the names that belong to the data or to a running server.
-const DATABASE: [&str; 15] = [
+const DATABASE: [&str; 16] = [
     "PG_VERSION",
     "backup_label",
     "backup_manifest",
@@ -29,6 +29,7 @@ const DATABASE: [&str; 15] = [
     "standby.signal",
     "tablespace_map",
     super::relations::LOST,
+    super::write_monitor::OVERWRITTEN,
 ];
 const CERTIFICATES: [&str; 4] = [".crl", ".crt", ".key", ".pem"];
 const SETTINGS_AND_LOGS: [&str; 3] = [".conf", ".csv", ".log"];

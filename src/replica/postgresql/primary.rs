@@ -15,6 +15,7 @@ use super::disk::SLOW;
 use super::numbering::LaterTimelines;
 use super::slots::{ReplicationSlot, SLOTS};
 use super::sql::QUICK;
+use super::write_monitor::OVERWRITTEN;
 use super::{Postgresql, in_background};
 use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Password, Positions};
@@ -128,6 +129,10 @@ impl Postgresql {
         configured?;
         self.maintain_slots(orders, &status.slots, status.flushed).await?;
         if let Some(defect) = self.readiness.defect() {
+            ensure!(
+                !defect.is_overwrite(),
+                "{defect}, and no in-sync copy can take over now; check or restore the data, then delete {OVERWRITTEN} in the data directory"
+            );
             bail!(
                 "{defect}, and no in-sync copy can take over; mount its disk again, drop or rebuild the affected relation, or restore a backup"
             );

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use futures::future::RemoteHandle;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
@@ -15,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::access::AccessRules;
 use super::sql::{Link, QUICK};
-use super::{Postgresql, locations, overwrites};
+use super::{Postgresql, in_background, locations, overwrites};
 use crate::engine::BootTime;
 use crate::engine::replication::{CopyId, Orders};
 use crate::host::clock::boot_now;
@@ -45,6 +46,8 @@ pub(super) struct Server {
     pub may_lack_files: bool,
     pub must_reload: bool,
     pub is_stopping: bool,
+    /// Keeps the record of file times current.
+    pub tracker: Option<RemoteHandle<()>>,
 }
 
 /// The purpose of a start.
@@ -108,7 +111,11 @@ impl Postgresql {
             id: self.site.directory.id(),
             raised_limits: raised,
             is_stopping: false,
+            tracker: Some(in_background(overwrites::track(self.site.directory.clone(), self.site.version))),
         });
+        if let Some(monitor) = &mut self.write_monitor {
+            monitor.arm();
+        }
         Ok(())
     }
 

@@ -58,7 +58,8 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&mut self, status: Option<&Status>) -> Result<u64> {
-        if let Some(defect) = self.find_current_defect().await? {
+        let is_last_resort = self.server.is_none() && !self.guidance().is_some_and(|guidance| guidance.has_standby);
+        if let Some(defect) = self.find_current_defect().await?.filter(|it| !(it.is_overwrite() && is_last_resort)) {
             bail!("the copy cannot be promoted: {defect}");
         }
         let scanned = self.scan(status.map_or(0, |status| status.replayed)).await?;

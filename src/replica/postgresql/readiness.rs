@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use super::installation::Installation;
 use super::locations::{self, Defect};
 use super::sql::{Link, QUICK};
+use super::write_monitor::WriteMonitor;
 use super::{Postgresql, in_background, relations};
 use crate::engine::BootTime;
 use crate::engine::replication::Shortfall;
@@ -69,6 +70,9 @@ impl Postgresql {
         if let Some(link) = self.server.as_mut().and_then(|server| server.own_link().ok()) {
             let _ = relations::verify(&self.site, link).await;
         }
+        if let Some(monitor) = &self.write_monitor {
+            monitor.flush().await;
+        }
         find_defect(&self.site).await
     }
 
@@ -84,6 +88,9 @@ impl Postgresql {
                 readiness.last = result.unwrap_or_default();
             }
             (Some(server), None) => {
+                if self.write_monitor.as_ref().is_some_and(WriteMonitor::take_new_finding) {
+                    readiness.next_at = None;
+                }
                 if (server.is_ready() || server.has_settled()) && readiness.next_at.is_none_or(|at| at <= boot_now()) {
                     let round = round(self.site.clone(), server.new_link().ok(), readiness.last.databases.clone());
                     readiness.running = Some(in_background(round));

@@ -17,6 +17,7 @@ use super::sql::{QUICK, Slot};
 use super::timeline::Obstacle;
 use super::upstream::{Probe, RETRY};
 use super::wal::{Control, ControlState};
+use super::write_monitor::ensure_intact;
 use super::{Postgresql, origin, own_files, relations};
 use crate::engine::LogIndex;
 use crate::engine::backoff::Backoff;
@@ -107,6 +108,7 @@ impl Postgresql {
                 saved => saved?,
             }
         }
+        ensure_intact(self.link(upstream)).await?;
         let is_rewindable = verdict != Verdict::Unreplicated && self.standby.obstacle == Some(Obstacle::Diverged);
         if is_rewindable
             && !rebuild.replace
@@ -223,8 +225,12 @@ impl Postgresql {
         backup
             .args(["--progress", "--checkpoint=fast", "--no-manifest", "-w", "-d", &self.source(upstream), "-D"])
             .arg(&new);
-        if let Err(error) = self.run_with_progress(backup.args(arguments), &format!("cloning {}", upstream.node)).await
-        {
+        let cloned = match self.run_with_progress(backup.args(arguments), &format!("cloning {}", upstream.node)).await {
+            Ok(()) => ensure_intact(self.link(upstream)).await,
+            failed => failed,
+        };
+        self.upstream = None;
+        if let Err(error) = cloned {
             // A partial clone must not keep the disk full.
             self.empty_directory("new").await?;
             layout.clear().await?;

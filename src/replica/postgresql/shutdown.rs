@@ -140,8 +140,14 @@ impl Postgresql {
             }
         };
         let _ = timeout(QUICK, released).await;
+        self.server()?.tracker = None;
+        if let Some(monitor) = &self.write_monitor {
+            let _ = timeout(SLOW, monitor.flush()).await;
+            monitor.disarm();
+        }
         // The server may have emptied a tablespace since the last check.
-        if let Ok(Ok(None)) = timeout(SLOW, find_running_defect(&self.site)).await
+        if let Ok(Ok(defect)) = timeout(SLOW, find_running_defect(&self.site)).await
+            && defect.is_none_or(|defect| defect.is_overwrite())
             && let Err(error) = self.record_file_times().await
         {
             log(&format!("changes to the files of the stopped copy cannot be detected: {error:#}"));
@@ -153,7 +159,7 @@ impl Postgresql {
 
     async fn record_file_times(&self) -> Result<()> {
         let (directory, version) = (self.site.directory.clone(), self.site.version);
-        timeout(QUICK, spawn_blocking(move || overwrites::record(&directory, version))).await??
+        timeout(QUICK, spawn_blocking(move || overwrites::record_stopped(&directory, version))).await??
     }
 }
 

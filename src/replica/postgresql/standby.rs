@@ -192,7 +192,7 @@ impl Postgresql {
                 // The agent gives up on a candidate only if it has no activity.
                 self.set_activity(None);
                 ensure!(
-                    !matches!(defect, Defect::ReplacedData(_)),
+                    !matches!(defect, Defect::ReplacedData(_) | Defect::OverwrittenFile(_)),
                     "{defect}; wait for a clone or, if no copy is in sync, keep this data with `pkgctl replica seed --accept-loss`"
                 );
                 bail!("{defect}; mount the original, or wait for a clone of another in-sync copy")

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 
@@ -131,6 +132,12 @@ impl Wal {
             page_size: header.page_size,
             page: None,
         })
+    }
+
+    /// When the newest segment was last written.
+    pub(super) fn modified(&self) -> Option<SystemTime> {
+        let name = segment_name(self.history.timeline, self.last_segment, self.segment_size);
+        fs::metadata(self.directory.join(name)).ok()?.modified().ok()
     }
 
     /// Reads to the end, from `known` (the end of a valid record) or, if that is later, from the start of recovery.

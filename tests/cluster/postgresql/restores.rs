@@ -12,7 +12,7 @@ use crate::updates::expect;
 const REPLACE: &str = "cp -a main restored; rm -r main; mv restored main";
 
 /// Starts n2's copy with `start`, and returns whether it was cloned before it first joined.
-fn is_cloned_first(pair: &Pair, start: impl FnOnce()) -> bool {
+pub(super) fn is_cloned_first(pair: &Pair, start: impl FnOnce()) -> bool {
     let (since, clones) = (Moment::now(), pair.clones("n2"));
     start();
     let steps = || {

@@ -1,0 +1,193 @@
+//! Detects writes by other programs to the data files of a running server, as by a restore into a live directory.
+//!
+//! The server runs in the controller's PID namespace, so every writer outside that namespace is another program.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::RemoteHandle;
+use nix::errno::Errno;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::directory::{Directory, remove, replace};
+use super::in_background;
+use super::installation::Installation;
+use super::overwrites::{is_permanent, permanent_directories};
+use super::sql::{Link, QUICK};
+use crate::host::write_events::{Handle, WriteEvents};
+use crate::replica::controller::log;
+
+/// In the data directory, where a replica can read it. Each line is an overwritten file. Backups skip names with this prefix.
+pub(super) const OVERWRITTEN: &str = "pgsql_tmp.overwritten";
+/// In the meantime, the kernel merges the events of each process and file.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+pub(super) struct WriteMonitor {
+    queue: Arc<Queue>,
+    /// Continues after the server has stopped, so that events never accumulate.
+    task: Option<RemoteHandle<()>>,
+}
+
+struct Queue {
+    events: WriteEvents,
+    directory: Directory,
+    version: u32,
+    /// Set while pkgctl's server owns the files.
+    is_armed: AtomicBool,
+    has_new_finding: AtomicBool,
+    /// Overwritten files that are not yet in the marker, for example because the disk is full.
+    unsaved: Mutex<BTreeSet<String>>,
+}
+
+/// Must be called before the controller drops its privileges.
+pub(super) fn open_events() -> Option<WriteEvents> {
+    WriteEvents::open().inspect_err(|errno| log_failure(&format!("fanotify: {}", errno.desc()))).ok()
+}
+
+fn log_failure(cause: &str) {
+    log(&format!("writes by other programs to the files of the running server cannot be detected: {cause}"));
+}
+
+/// The marked files that still exist. Dropping or rebuilding a relation removes its file.
+fn marked(data: &Path) -> BTreeSet<String> {
+    let text = fs::read_to_string(data.join(OVERWRITTEN)).unwrap_or_default();
+    text.lines().filter(|path| data.join(path).exists()).map(str::to_owned).collect()
+}
+
+pub(super) fn overwritten(data: &Path) -> Option<PathBuf> {
+    marked(data).first().map(|path| data.join(path))
+}
+
+/// Fails if the primary has an overwritten file. A rewind or a clone would copy it without the marker.
+pub(super) async fn ensure_intact(primary: &mut Link) -> Result<()> {
+    let marker = format!("encode(pg_read_binary_file('{OVERWRITTEN}', 0, 1 << 20, true), 'escape')");
+    let select = format!(
+        "SELECT min(path) FROM unnest(string_to_array({marker}, chr(10))) path
+        WHERE NOT (pg_stat_file('./' || path, true)).isdir"
+    );
+    // Only evidence counts. A primary without free connections can still be cloned.
+    let path = primary.execute(&select, QUICK).await.unwrap_or_default();
+    ensure!(path.is_empty(), "another program has overwritten {path} on the primary; resolve that problem first");
+    Ok(())
+}
+
+/// Accepts the files as they are.
+pub(super) fn forget(directory: &Directory) -> Result<()> {
+    remove(&directory.data.join(OVERWRITTEN))
+}
+
+impl WriteMonitor {
+    pub(super) fn new(events: WriteEvents, site: &Installation) -> Self {
+        let queue = Queue {
+            events,
+            directory: site.directory.clone(),
+            version: site.version,
+            is_armed: AtomicBool::new(false),
+            has_new_finding: AtomicBool::new(false),
+            unsaved: Mutex::default(),
+        };
+        Self { queue: Arc::new(queue), task: None }
+    }
+
+    /// Discards earlier events, and reports later ones.
+    pub(super) fn arm(&mut self) {
+        self.disarm();
+        // The task logs a failure that persists.
+        let _ = self.queue.check().and_then(|()| self.queue.watch_directories());
+        self.queue.is_armed.store(true, Ordering::SeqCst);
+        self.task.get_or_insert_with(|| in_background(check_periodically(self.queue.clone())));
+    }
+
+    pub(super) fn disarm(&self) {
+        self.queue.is_armed.store(false, Ordering::SeqCst);
+    }
+
+    /// Marks every file that has been overwritten so far.
+    pub(super) async fn flush(&self) {
+        let queue = self.queue.clone();
+        // The task logs a failure that persists.
+        let _ = spawn_blocking(move || queue.check()).await;
+    }
+
+    /// Whether a file has been marked since the last call.
+    pub(super) fn take_new_finding(&self) -> bool {
+        self.queue.has_new_finding.swap(false, Ordering::SeqCst)
+    }
+}
+
+/// The controller exits when the server crashes, which an overwrite may have caused.
+impl Drop for WriteMonitor {
+    fn drop(&mut self) {
+        // Another thread may be waiting for a hung disk.
+        if let Ok(mut unsaved) = self.queue.unsaved.try_lock() {
+            let _ = self.queue.read_events(&mut unsaved);
+        }
+    }
+}
+
+async fn check_periodically(queue: Arc<Queue>) {
+    let mut has_failed = false;
+    loop {
+        sleep(CHECK_EVERY).await;
+        let queue = queue.clone();
+        let Ok(result) = spawn_blocking(move || queue.check().and(queue.watch_directories())).await else { return };
+        if let (Err(error), false) = (&result, has_failed) {
+            log_failure(&format!("{error:#}"));
+        }
+        has_failed = result.is_err();
+    }
+}
+
+impl Queue {
+    /// Repeated, because the server creates a directory for each new database.
+    fn watch_directories(&self) -> Result<()> {
+        let data = &self.directory.data;
+        let mut result = Ok(());
+        // One tablespace may be on a filesystem without support.
+        for path in permanent_directories(data, self.version) {
+            match self.events.watch(&data.join(&path)) {
+                Ok(()) | Err(Errno::ENOENT) => {}
+                failed => result = failed.with_context(|| format!("fanotify cannot watch {path}")),
+            }
+        }
+        result
+    }
+
+    fn check(&self) -> Result<()> {
+        self.read_events(&mut self.unsaved.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn read_events(&self, unsaved: &mut BTreeSet<String>) -> Result<()> {
+        let is_armed = self.is_armed.load(Ordering::SeqCst);
+        let mut written = self.events.read()?;
+        written.retain(|(_, name)| is_armed && is_permanent(name));
+        if !written.is_empty() {
+            // A directory that a clone has set aside is still watched, but is not among these.
+            let parents = self.directories();
+            unsaved
+                .extend(written.iter().filter_map(|(parent, name)| Some(format!("{}/{name}", parents.get(parent)?))));
+        }
+        // A server that was restarted by hand may write before the exit of pkgctl's server is noticed.
+        if is_armed && !unsaved.is_empty() && self.directory.manual_start().is_none() {
+            let data = &self.directory.data;
+            let lines: String = marked(data).union(unsaved).flat_map(|path| [path, "\n"]).collect();
+            replace(&data.join(OVERWRITTEN), lines)?;
+            self.has_new_finding.store(true, Ordering::SeqCst);
+        }
+        unsaved.clear();
+        Ok(())
+    }
+
+    fn directories(&self) -> BTreeMap<Handle, String> {
+        let data = &self.directory.data;
+        permanent_directories(data, self.version)
+            .filter_map(|path| Some((Handle::of(&data.join(&path)).ok()?, path)))
+            .collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! An operator overwrites a table's file with an older version, while the server runs or after it has crashed.
+
+use std::fs;
+use std::time::Duration;
+
+use pkgctl::lab::{Database, Moment};
+
+use super::readiness::listed_file;
+use super::restores::{assert_stays_intact, is_cloned_first};
+use super::{NODES, Pair, copy, until_copy};
+
+/// Creates a table with two rows. Both nodes get a `backup` of its file with one. Returns the file's path.
+fn table_with_backup(pair: &Pair) -> String {
+    let checkpoint = |rows| {
+        pair.sql("n1", "CHECKPOINT").unwrap();
+        let position = pair.sql("n1", "SELECT pg_current_wal_lsn()").unwrap();
+        pair.until_sql(
+            "n2",
+            &format!("SELECT count(*) FROM orders WHERE pg_last_wal_replay_lsn() >= '{position}'"),
+            rows,
+        );
+        pair.sql("n2", "CHECKPOINT").unwrap();
+    };
+    pair.sql("n1", "CREATE TABLE orders AS SELECT 1").unwrap();
+    checkpoint("1");
+    let file = listed_file(pair, "n2", "orders");
+    for node in &NODES[..2] {
+        pair.shell(node, &format!("cp -a {file} backup"));
+    }
+    pair.sql("n1", "INSERT INTO orders VALUES (2)").unwrap();
+    checkpoint("2");
+    file
+}
+
+fn a_running_replica_is_not_promoted(pair: &Pair, file: &str) {
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    let clones = pair.clones("n2");
+    let controller = bench.freeze_role("n2", "replica-controller");
+    pair.shell("n2", &format!("truncate -s 0 {file}"));
+    lab.power_off("n1").unwrap();
+    lab.thaw(&controller).unwrap();
+    bench.until("the package waits for n1", || {
+        assert_ne!(copy(bench, "n2")["role"], "primary");
+        pair.ctl("status testpkg1").1.contains("no current copy is available")
+    });
+    pair.until_reported("n2", "problem", "was overwritten by another program");
+    lab.power_on("n1").unwrap();
+    pair.is_whole_with("n1");
+    assert_eq!(pair.clones("n2"), clones + 1);
+}
+
+fn a_crashed_replica_is_cloned(pair: &Pair, file: &str) {
+    let lab = &pair.bench.lab;
+    let data = Database::directory(lab.place("n2"));
+    pair.bench.until("n2 has recorded its files", || data.with_file_name("main.pkgctl/file-times").exists());
+    lab.power_off("n2").unwrap();
+    let crash = Moment::now();
+    until_copy(&pair.bench, "n2", "stopped", "stale");
+    pair.bench.until("the server explains no more writes", || Moment::now().since(crash) > Duration::from_secs(11));
+    fs::copy(data.with_file_name("backup"), data.with_file_name(file)).unwrap();
+    assert!(is_cloned_first(pair, || _ = lab.power_on("n2").unwrap()));
+}
+
+fn a_running_primary_fails_over(pair: &Pair, file: &str) {
+    let clones = pair.clones("n1");
+    pair.shell("n1", &format!("cp backup {file}"));
+    pair.is_whole_with("n2");
+    assert_eq!(pair.clones("n1"), clones + 1);
+    for node in &NODES[..2] {
+        pair.until_sql(node, "SELECT count(*) FROM orders", "2");
+    }
+}
+
+/// The write changes nothing, but only the operator can know that.
+fn a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(pair: &Pair, file: &str) {
+    let (bench, lab) = (&pair.bench, &pair.bench.lab);
+    let (clones, token) = (pair.clones("n1"), bench.token());
+    // The primary resigns before the replica has reported its own file.
+    let controller = bench.freeze_role("n1", "replica-controller");
+    for node in &NODES[..2] {
+        pair.shell(node, &format!("truncate -s +0 {file}"));
+    }
+    bench.until("n2 has noticed the write", || bench.token() != token || !copy(bench, "n2")["problem"].is_null());
+    lab.thaw(&controller).unwrap();
+    pair.until_reported("n1", "problem", "on the primary; resolve that problem first");
+    pair.until_reported("n2", "problem", "then delete pgsql_tmp.overwritten");
+    pair.is_served_by("n2");
+    assert_eq!(pair.clones("n1"), clones);
+    pair.shell("n2", "rm main/pgsql_tmp.overwritten");
+    pair.is_whole_with("n2");
+}
+
+#[lab]
+fn an_overwritten_file_never_replaces_the_good_copy() {
+    let Some(pair) = Pair::new("") else { return };
+    if pair.log("n1").contains("fanotify: Operation not permitted") {
+        test_support::skip!("fanotify needs root");
+        return;
+    }
+    let file = table_with_backup(&pair);
+    let harmless = format!("cp {file} {file}.bak; chmod u+r {file}; tar --atime-preserve -cf tar {file}");
+    pair.shell("n1", &harmless);
+    assert_stays_intact(&pair, "n1", "harmless");
+    // PostgreSQL 15 refuses a base backup that contains such a name.
+    pair.shell("n1", &format!("rm {file}.bak"));
+
+    a_running_replica_is_not_promoted(&pair, &file);
+    a_crashed_replica_is_cloned(&pair, &file);
+    a_running_primary_fails_over(&pair, &file);
+    a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(&pair, &file);
+}
