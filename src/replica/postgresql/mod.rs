@@ -1,7 +1,7 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `origin`, `overwrites`, `write_monitor`, `locations`, `relations` and `own_files`; `wal` and
-//!   `timeline` read the log.
+//! - Files: `installation`, `directory`, `origin`, `overwrites`, `write_monitor`, `locations`, `relations`, `damage` and `own_files`;
+//!   `wal` and `timeline` read the log.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
@@ -20,6 +20,7 @@
 mod access;
 mod archive;
 mod config;
+mod damage;
 mod directory;
 mod disk;
 mod divergence;
@@ -171,6 +172,10 @@ impl Postgresql {
     /// None unless the copy on disk is the one that the log names.
     fn guidance_for_copy(&self) -> Option<Rc<Guidance>> {
         self.guidance().filter(|it| it.copy.is_some() && it.copy == self.site.directory.id())
+    }
+
+    fn has_standby(&self) -> bool {
+        self.guidance().is_some_and(|guidance| guidance.has_standby)
     }
 
     fn set_activity(&self, activity: Option<String>) {

@@ -78,7 +78,12 @@ impl Postgresql {
         if defect.is_some() || directory.has_outside_writes() {
             return Ok(defect);
         }
-        let Some(evidence) = self.find_restore_in_place(orders, &accepted).await? else { return Ok(None) };
+        let Some(evidence) = self.find_restore_in_place(orders, &accepted).await? else {
+            // The search may have marked suspect files.
+            return Ok(write_monitor::overwritten(&directory.data)
+                .filter(|_| !is_last_primary)
+                .map(Defect::OverwrittenFile));
+        };
         log(&evidence);
         // Without the marker, the copy still counts as replaced after a start by hand has erased the evidence.
         directory.remove_marker().map(|()| replaced)
@@ -111,7 +116,7 @@ impl Postgresql {
             return Ok(None);
         }
         let version = self.site.version;
-        let file = spawn_blocking(move || overwrites::find(&directory, version)).await?;
+        let file = spawn_blocking(move || overwrites::find(&directory, version)).await??;
         self.standby.next_search = Some(boot_now() + SEARCH_EVERY);
         Ok(file.map(|file| format!("{} was overwritten while the server was stopped", file.display())))
     }

@@ -4,22 +4,25 @@
 //! that has changed without it was written by another program. None of them sets a modification time back.
 //!
 //! A crash leaves no such record, so the times are also recorded while the server runs. That record's own modification time is a
-//! heartbeat, and the server explains no write long after the last one.
+//! heartbeat, and the server explains no write long after the last one. A change that only a stalled controller or `chown -R` would
+//! explain is suspect. It is marked like a write to a running copy, so the copy is used only if there is no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
+use nix::sys::stat::futimens;
+use nix::sys::time::TimeSpec;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::directory::{CONTROL, Directory, MARKER, birth_time, names};
-use super::wal::{Control, ControlState, Wal};
-use super::{locations, relations};
+use super::wal::{Control, Wal};
+use super::{locations, relations, write_monitor};
 use crate::engine::replication::CopyId;
 
 /// In the work directory.
@@ -28,7 +31,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
 const RECORD_EVERY: Duration = Duration::from_secs(60);
 /// How long a server may still write after its last heartbeat, WAL record or control file update.
 const LAST_WRITE_WITHIN: Duration = Duration::from_secs(10);
-/// Up to this long after the last heartbeat, newer WAL indicates a stalled controller. Later, it was restored.
+/// Up to this long after the last heartbeat, newer WAL may indicate a stalled controller. Later, it was restored.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const TRANSACTION_DIRECTORIES: [&str; 4] = ["pg_xact", "pg_multixact/offsets", "pg_multixact/members", "pg_twophase"];
 
@@ -108,7 +111,7 @@ impl ControlFile {
         Ok(Self {
             born: birth_time(&metadata),
             is_primary: state.is_primary(),
-            is_stopped: matches!(state, ControlState::StoppedPrimary | ControlState::StoppedReplica),
+            is_stopped: state.is_stopped(),
             redo,
             modified: metadata.modified()?,
         })
@@ -194,14 +197,17 @@ pub(super) async fn track(directory: Directory, version: u32) {
             sleep(RECORD_EVERY).await;
         }
     };
-    let heartbeat = async {
+    let heartbeat = async |beat: fn(&Path) -> Result<()>| {
         loop {
             sleep(HEARTBEAT_EVERY).await;
             let note = directory.work.join(NOTE);
-            let _ = spawn_blocking(move || locations::stamp(&note)).await;
+            let _ = spawn_blocking(move || beat(&note)).await;
         }
     };
-    tokio::select! { () = record => {}, () = heartbeat => {} }
+    let durable = heartbeat(|note| locations::stamp(note).map(drop));
+    // Continues while a busy disk delays the other one's fsync.
+    let cached = heartbeat(|note| Ok(futimens(fs::File::open(note)?, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW)?));
+    tokio::select! { () = record => {}, () = durable => {}, () = cached => {} }
 }
 
 /// Accepts the files as they are.
@@ -209,35 +215,59 @@ pub(super) fn forget(directory: &Directory) -> Result<()> {
     directory.remove_note(NOTE)
 }
 
-/// The time by which the server of the record had exited.
-fn crashed_by(directory: &Directory) -> Option<SystemTime> {
-    let heartbeat = fs::metadata(directory.work.join(NOTE)).ok()?.modified().ok()?;
+/// The last sign of the crashed server, if its controller had stalled.
+fn last_active(directory: &Directory, heartbeat: SystemTime) -> SystemTime {
     let wal = Wal::open(&directory.data).and_then(|wal| wal.modified());
     let wal = wal.filter(|wal| *wal <= heartbeat + STALL_MAX && directory.manual_start().is_none());
-    Some(wal.map_or(heartbeat, |wal| wal.max(heartbeat)) + LAST_WRITE_WITHIN)
+    wal.map_or(heartbeat, |wal| wal.max(heartbeat))
+}
+
+/// The changes since a record to files that are not yet marked.
+struct Changes {
+    overwritten: BTreeSet<String>,
+    suspect: BTreeSet<String>,
+    is_after_crash: bool,
+}
+
+fn changes(directory: &Directory, version: u32) -> Option<Changes> {
+    let recorded = directory.note::<Recorded>(NOTE).filter(|recorded| recorded.id == directory.id())?;
+    let marked = write_monitor::marked(&directory.data);
+    let mut current = read_times(directory, version, false).ok()?.files;
+    current.retain(|path, _| !marked.contains(path));
+    let unexplained = |explained| {
+        let changed = current.iter().filter(|(path, now)| {
+            let before = recorded.files.get(*path).copied().or(recorded.is_running.then_some(Times::UNRECORDED));
+            before.is_some_and(|before| now.is_overwritten_since(before, explained))
+        });
+        changed.map(|(path, _)| path.clone()).collect()
+    };
+    // Read last, because a server may be started by hand at any time.
+    let heartbeat = Times::read(&directory.work.join(NOTE))?.modified;
+    let control = ControlFile::read(&directory.data).ok()?;
+    let [strict, mut lenient] = [heartbeat, last_active(directory, heartbeat)].map(|active| {
+        let crashed_by = recorded.is_running.then_some(active + LAST_WRITE_WITHIN);
+        control.explains(&recorded.control, directory.manual_start(), crashed_by)
+    });
+    lenient.has_new_attributes = Times::read(&directory.data.join(MARKER))?.is_changed_after(lenient.crashed_by);
+    Some(Changes {
+        overwritten: unexplained(lenient),
+        suspect: unexplained(strict),
+        is_after_crash: recorded.is_running,
+    })
 }
 
 /// An overwritten file. Deleted files are left to `relations`, because the database may not need them. If a crashed copy has none,
-/// its times are recorded as after a stop.
-pub(super) fn find(directory: &Directory, version: u32) -> Option<PathBuf> {
-    let recorded = directory.note::<Recorded>(NOTE).filter(|recorded| recorded.id == directory.id())?;
-    let current = read_times(directory, version, false).ok()?.files;
-    // Read last, because a server may be started by hand at any time.
-    let crashed_by = if recorded.is_running { Some(crashed_by(directory)?) } else { None };
-    let control = ControlFile::read(&directory.data).ok()?;
-    let explained = Explained {
-        has_new_attributes: Times::read(&directory.data.join(MARKER))?.is_changed_after(crashed_by),
-        ..control.explains(&recorded.control, directory.manual_start(), crashed_by)
-    };
-    let found = current.into_iter().find(|(path, now)| {
-        let before = recorded.files.get(path).copied().or(recorded.is_running.then_some(Times::UNRECORDED));
-        before.is_some_and(|before| now.is_overwritten_since(before, explained))
-    });
-    if found.is_none() && recorded.is_running {
+/// its suspect files are marked, and its times are recorded as after a stop.
+pub(super) fn find(directory: &Directory, version: u32) -> Result<Option<PathBuf>> {
+    let Some(changes) = changes(directory, version) else { return Ok(None) };
+    if changes.overwritten.is_empty() && changes.is_after_crash {
+        if !changes.suspect.is_empty() {
+            write_monitor::mark(directory, &changes.suspect)?;
+        }
         // If this fails, the earlier record still applies.
         let _ = record_stopped(directory, version);
     }
-    found.map(|(path, _)| directory.data.join(path))
+    Ok(changes.overwritten.first().map(|path| directory.data.join(path)))
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&mut self, status: Option<&Status>) -> Result<u64> {
-        let is_last_resort = self.server.is_none() && !self.guidance().is_some_and(|guidance| guidance.has_standby);
+        let is_last_resort = self.server.is_none() && !self.has_standby();
         if let Some(defect) = self.find_current_defect().await?.filter(|it| !(it.is_overwrite() && is_last_resort)) {
             bail!("the copy cannot be promoted: {defect}");
         }
@@ -85,7 +85,7 @@ impl Postgresql {
             lsn(tail.end)
         );
         // A power loss leaves such a hole in unconfirmed WAL, but so does damage. A standby is safe in both cases.
-        let has_alternative = self.server.is_none() && self.guidance().is_some_and(|guidance| guidance.has_standby);
+        let has_alternative = self.server.is_none() && self.has_standby();
         ensure!(
             !(has_alternative && wal.continues_after(tail.reach)),
             "the WAL is interrupted at {}, so another in-sync copy takes over",

@@ -15,7 +15,7 @@ use super::installation::Installation;
 use super::locations::{self, Defect};
 use super::sql::{Link, QUICK};
 use super::write_monitor::WriteMonitor;
-use super::{Postgresql, in_background, relations};
+use super::{Postgresql, damage, in_background, relations};
 use crate::engine::BootTime;
 use crate::engine::replication::Shortfall;
 use crate::host::clock::boot_now;
@@ -115,8 +115,9 @@ pub(super) async fn find_defect(site: &Installation) -> Result<Option<Defect>> {
 /// First records the tablespaces that the server has created or emptied.
 pub(super) async fn find_running_defect(site: &Installation) -> Result<Option<Defect>> {
     let (directory, version) = (site.directory.clone(), site.version);
-    // The note cannot be written to a full disk, which is reported instead.
-    let _ = spawn_blocking(move || locations::remember(&directory, version)).await?;
+    // These fail on a full disk, which is reported instead.
+    let _ =
+        spawn_blocking(move || locations::remember(&directory, version).and(damage::reserve_space(&directory))).await?;
     find_defect(site).await
 }
 

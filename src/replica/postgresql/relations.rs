@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::config::literal;
-use super::directory::{Directory, birth_time, names, remove, replace};
+use super::directory::{Directory, birth_time, names, remove};
 use super::installation::Installation;
-use super::locations;
 use super::sql::{Link, QUICK};
+use super::{damage, locations};
 
 /// In the work directory.
 const INVENTORY: &str = "relations";
@@ -119,7 +119,7 @@ pub(super) async fn verify(site: &Installation, link: &mut Link) -> Result<()> {
     let directory = site.directory.clone();
     let record = move || {
         match lost {
-            Some(file) => replace(&directory.data.join(LOST), file)?,
+            Some(file) => damage::record(&directory, LOST, &file)?,
             None if is_complete => remove(&directory.data.join(LOST))?,
             None => {}
         }

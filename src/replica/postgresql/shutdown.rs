@@ -54,7 +54,7 @@ impl Postgresql {
         };
         drop(preparation);
         self.begin_shutdown();
-        let has_standby = self.guidance().is_some_and(|it| it.has_standby);
+        let has_standby = self.has_standby();
         let sessions_grace = self.stop_plan().catch_up.duration().max(SESSIONS_GRACE);
         let began = boot_now();
         let mut stopped_at = None;
@@ -127,9 +127,7 @@ impl Postgresql {
         while timeout(STEADY, server.exited()).await.is_err() {
             let state = Control::read(&self.site.directory.data)?.state;
             server.senders(false).into_iter().for_each(|sender| _ = kill(sender, Signal::SIGTERM));
-            if matches!(state, ControlState::StoppedPrimary | ControlState::StoppedReplica)
-                && *stopped_at.get_or_insert(boot_now()) + grace <= boot_now()
-            {
+            if state.is_stopped() && *stopped_at.get_or_insert(boot_now()) + grace <= boot_now() {
                 self.archiver.adopt(server.kill_except_commands());
             }
         }

@@ -49,6 +49,10 @@ impl ControlState {
     pub(super) fn is_primary(self) -> bool {
         matches!(self, Self::Primary | Self::StoppingPrimary | Self::StoppedPrimary)
     }
+
+    pub(super) fn is_stopped(self) -> bool {
+        matches!(self, Self::StoppedPrimary | Self::StoppedReplica)
+    }
 }
 
 pub(super) struct Control {

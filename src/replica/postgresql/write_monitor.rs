@@ -15,11 +15,11 @@ use nix::errno::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::directory::{Directory, remove, replace};
-use super::in_background;
+use super::directory::{Directory, remove};
 use super::installation::Installation;
 use super::overwrites::{is_permanent, permanent_directories};
 use super::sql::{Link, QUICK};
+use super::{damage, in_background};
 use crate::host::write_events::{Handle, WriteEvents};
 use crate::replica::controller::log;
 
@@ -27,6 +27,9 @@ use crate::replica::controller::log;
 pub(super) const OVERWRITTEN: &str = "pgsql_tmp.overwritten";
 /// In the meantime, the kernel merges the events of each process and file.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// One failed query must not discard a complete clone.
+const QUERY_RETRIES: u32 = 4;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct WriteMonitor {
     queue: Arc<Queue>,
@@ -41,7 +44,7 @@ struct Queue {
     /// Set while pkgctl's server owns the files.
     is_armed: AtomicBool,
     has_new_finding: AtomicBool,
-    /// Overwritten files that are not yet in the marker, for example because the disk is full.
+    /// Overwritten files that are not yet in the marker, because writing it has failed.
     unsaved: Mutex<BTreeSet<String>>,
 }
 
@@ -55,9 +58,14 @@ fn log_failure(cause: &str) {
 }
 
 /// The marked files that still exist. Dropping or rebuilding a relation removes its file.
-fn marked(data: &Path) -> BTreeSet<String> {
+pub(super) fn marked(data: &Path) -> BTreeSet<String> {
     let text = fs::read_to_string(data.join(OVERWRITTEN)).unwrap_or_default();
     text.lines().filter(|path| data.join(path).exists()).map(str::to_owned).collect()
+}
+
+pub(super) fn mark(directory: &Directory, files: &BTreeSet<String>) -> Result<()> {
+    let lines: String = marked(&directory.data).union(files).flat_map(|path| [path, "\n"]).collect();
+    damage::record(directory, OVERWRITTEN, &lines)
 }
 
 pub(super) fn overwritten(data: &Path) -> Option<PathBuf> {
@@ -71,8 +79,13 @@ pub(super) async fn ensure_intact(primary: &mut Link) -> Result<()> {
         "SELECT min(path) FROM unnest(string_to_array({marker}, chr(10))) path
         WHERE NOT (pg_stat_file('./' || path, true)).isdir"
     );
-    // Only evidence counts. A primary without free connections can still be cloned.
-    let path = primary.execute(&select, QUICK).await.unwrap_or_default();
+    let mut retries = 0..QUERY_RETRIES;
+    let path = loop {
+        match primary.execute(&select, QUICK).await {
+            Err(_) if retries.next().is_some() => sleep(RETRY_AFTER).await,
+            result => break result.context("cannot check the primary for overwritten files")?,
+        }
+    };
     ensure!(path.is_empty(), "another program has overwritten {path} on the primary; resolve that problem first");
     Ok(())
 }
@@ -175,9 +188,7 @@ impl Queue {
         }
         // A server that was restarted by hand may write before the exit of pkgctl's server is noticed.
         if is_armed && !unsaved.is_empty() && self.directory.manual_start().is_none() {
-            let data = &self.directory.data;
-            let lines: String = marked(data).union(unsaved).flat_map(|path| [path, "\n"]).collect();
-            replace(&data.join(OVERWRITTEN), lines)?;
+            mark(&self.directory, unsaved)?;
             self.has_new_finding.store(true, Ordering::SeqCst);
         }
         unsaved.clear();

@@ -1,11 +1,11 @@
 //! An operator overwrites a table's file with an older version, while the server runs or after it has crashed.
 
-use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use pkgctl::lab::{Database, Moment};
 
-use super::readiness::listed_file;
+use super::readiness::{a_damaged_replica_is_not_promoted, listed_file};
 use super::restores::{assert_stays_intact, is_cloned_first};
 use super::{NODES, Pair, copy, until_copy};
 
@@ -32,24 +32,7 @@ fn table_with_backup(pair: &Pair) -> String {
     file
 }
 
-fn a_running_replica_is_not_promoted(pair: &Pair, file: &str) {
-    let (bench, lab) = (&pair.bench, &pair.bench.lab);
-    let clones = pair.clones("n2");
-    let controller = bench.freeze_role("n2", "replica-controller");
-    pair.shell("n2", &format!("truncate -s 0 {file}"));
-    lab.power_off("n1").unwrap();
-    lab.thaw(&controller).unwrap();
-    bench.until("the package waits for n1", || {
-        assert_ne!(copy(bench, "n2")["role"], "primary");
-        pair.ctl("status testpkg1").1.contains("no current copy is available")
-    });
-    pair.until_reported("n2", "problem", "was overwritten by another program");
-    lab.power_on("n1").unwrap();
-    pair.is_whole_with("n1");
-    assert_eq!(pair.clones("n2"), clones + 1);
-}
-
-fn a_crashed_replica_is_cloned(pair: &Pair, file: &str) {
+fn a_crashed_replica_is_cloned(pair: &Pair, restore: &str) {
     let lab = &pair.bench.lab;
     let data = Database::directory(lab.place("n2"));
     pair.bench.until("n2 has recorded its files", || data.with_file_name("main.pkgctl/file-times").exists());
@@ -57,7 +40,7 @@ fn a_crashed_replica_is_cloned(pair: &Pair, file: &str) {
     let crash = Moment::now();
     until_copy(&pair.bench, "n2", "stopped", "stale");
     pair.bench.until("the server explains no more writes", || Moment::now().since(crash) > Duration::from_secs(11));
-    fs::copy(data.with_file_name("backup"), data.with_file_name(file)).unwrap();
+    assert!(Command::new("sh").args(["-ec", restore]).current_dir(data.parent().unwrap()).status().unwrap().success());
     assert!(is_cloned_first(pair, || _ = lab.power_on("n2").unwrap()));
 }
 
@@ -85,6 +68,11 @@ fn a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(pair: &Pair, file: 
     pair.until_reported("n1", "problem", "on the primary; resolve that problem first");
     pair.until_reported("n2", "problem", "then delete pgsql_tmp.overwritten");
     pair.is_served_by("n2");
+    // The reported file does not make the copy count as replaced after a crash.
+    pair.shell("n2", &format!("touch -d yesterday {file}"));
+    lab.power_off("n2").unwrap();
+    lab.power_on("n2").unwrap();
+    pair.is_served_by("n2");
     assert_eq!(pair.clones("n1"), clones);
     pair.shell("n2", "rm main/pgsql_tmp.overwritten");
     pair.is_whole_with("n2");
@@ -104,8 +92,10 @@ fn an_overwritten_file_never_replaces_the_good_copy() {
     // PostgreSQL 15 refuses a base backup that contains such a name.
     pair.shell("n1", &format!("rm {file}.bak"));
 
-    a_running_replica_is_not_promoted(&pair, &file);
-    a_crashed_replica_is_cloned(&pair, &file);
+    a_damaged_replica_is_not_promoted(&pair, &format!("truncate -s 0 {file}"), "was overwritten by another program");
+    a_crashed_replica_is_cloned(&pair, &format!("cp backup {file}"));
+    // Restored WAL suggests that the server was still running.
+    a_crashed_replica_is_cloned(&pair, &format!("cp backup {file}; touch main/pg_wal/0*"));
     a_running_primary_fails_over(&pair, &file);
     a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(&pair, &file);
 }

@@ -31,6 +31,8 @@ fn managed_settings_and_files_are_restored(pair: &Pair) {
 }
 
 fn a_full_disk_is_named(pair: &Pair) {
+    pair.sql("n2", "CREATE TABLE orders ()").unwrap();
+    let file = listed_file(pair, "n2", "orders");
     pair.shell("n2", &format!("LEFT=50000; {FILL}"));
     pair.until_reported("n2", "warnings", "nearly full");
     expect(pair.ctl("doctor"), 1, "the disk of /run/database/main is nearly full");
@@ -42,7 +44,10 @@ fn a_full_disk_is_named(pair: &Pair) {
     pair.shell("n2", "! cat /dev/zero >>filler");
     pair.bench.lab.power_off("n1").unwrap();
     pair.until_reported("n2", "problem", "No space left on device");
-    pair.shell("n2", "rm filler");
+    // Damage is still recorded.
+    pair.shell("n2", &format!("! cat /dev/zero >>filler; mv {file} moved"));
+    pair.shell("n2", "until grep -qs ^base/ main/pgsql_tmp.lost; do sleep 0.1; done");
+    pair.shell("n2", &format!("mv moved {file}; rm filler"));
     pair.sql("n2", "ALTER TABLE writes DROP CONSTRAINT closed").unwrap();
     pair.is_served_by("n2");
 }
@@ -129,21 +134,22 @@ fn dropped_data_is_no_damage(pair: &Pair) {
     pair.until_sql("n2", "SELECT count(*) FROM pg_database WHERE datname = 'moved'", "0");
 }
 
-fn a_replica_that_has_lost_files_is_not_promoted(pair: &Pair) {
+/// The primary fails before the replica's controller has noticed the damage.
+pub(super) fn a_damaged_replica_is_not_promoted(pair: &Pair, damage: &str, problem: &str) {
     let (bench, lab) = (&pair.bench, &pair.bench.lab);
     let clones = pair.clones("n2");
     let controller = bench.freeze_role("n2", "replica-controller");
-    pair.shell("n2", "rm space/PG_*/*/*");
+    pair.shell("n2", damage);
     lab.power_off("n1").unwrap();
     lab.thaw(&controller).unwrap();
     bench.until("the package waits for n1", || {
         assert_ne!(copy(bench, "n2")["role"], "primary");
         pair.ctl("status testpkg1").1.contains("no current copy is available")
     });
-    pair.until_reported("n2", "problem", "but the database still needs it");
+    pair.until_reported("n2", "problem", problem);
     lab.power_on("n1").unwrap();
     pair.is_whole_with("n1");
-    assert_eq!((pair.clones("n2"), pair.sql("n2", "TABLE orders")), (clones + 1, Ok("1".to_owned())));
+    assert_eq!(pair.clones("n2"), clones + 1);
 }
 
 fn a_file_that_replay_recreates_is_still_lost(pair: &Pair) {
@@ -216,7 +222,8 @@ fn deleted_and_reverted_files_never_replace_the_good_copy() {
     pair.sql("n1", "CREATE TABLESPACE space LOCATION '/run/database/space'").unwrap();
     dropped_data_is_no_damage(&pair);
     assert_eq!((pair.clones("n1"), pair.clones("n2")), (0, 1));
-    a_replica_that_has_lost_files_is_not_promoted(&pair);
+    a_damaged_replica_is_not_promoted(&pair, "rm space/PG_*/*/*", "but the database still needs it");
+    assert_eq!(pair.sql("n2", "TABLE orders").as_deref(), Ok("1"));
     a_file_that_replay_recreates_is_still_lost(&pair);
     a_new_file_and_a_later_segment_are_missed_too(&pair);
     a_reverted_tablespace_is_cloned(&pair);
