@@ -7,6 +7,7 @@ mod damage;
 mod disks;
 mod handover;
 mod manual_work;
+mod outdated_files;
 mod overwrites;
 mod readers;
 mod readiness;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::directory::{Directory, replace, sync_parent};
+use super::directory::{CONTROL, Directory, replace, sync_parent};
 use crate::replica::controller::log;
 
 /// In the work directory.
@@ -34,9 +34,16 @@ fn is_out_of_space(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref().map(io::Error::kind), Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
 }
 
-/// Omits the lines that do not fit.
+/// The control file stands for the files that do not fit, because no relation's drop removes it.
+fn shorten(lines: &str) -> String {
+    match lines.get(..RESERVE_BYTES - CONTROL.len()).and_then(|start| start.rsplit_once('\n')) {
+        Some((whole, _)) => format!("{whole}\n{CONTROL}"),
+        None => lines.to_owned(),
+    }
+}
+
 fn write_in_place(directory: &Directory, path: &Path, lines: &str) -> io::Result<()> {
-    let lines = lines.get(..RESERVE_BYTES).and_then(|start| start.rsplit_once('\n')).map_or(lines, |(whole, _)| whole);
+    let lines = shorten(lines);
     let allocated = if path.exists() { path.to_owned() } else { directory.work.join(RESERVE) };
     let mut file = File::options().write(true).open(&allocated)?;
     file.write_all(lines.as_bytes())?;
@@ -44,4 +51,17 @@ fn write_in_place(directory: &Directory, path: &Path, lines: &str) -> io::Result
     file.sync_all()?;
     fs::rename(allocated, path)?;
     sync_parent(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortened_list_names_a_file_that_cannot_be_dropped() {
+        let line = "base/5/16384\n";
+        assert_eq!(shorten(line), line);
+        let short = shorten(&line.repeat(1000));
+        assert!(short.len() <= RESERVE_BYTES && short.ends_with(&format!("{line}{CONTROL}")), "{short}");
+    }
 }

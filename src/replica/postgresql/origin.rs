@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::config::PASSFILE;
+use super::content_check::{self, ReadWal};
 use super::directory::{Directory, digest};
 use super::locations::{self, Defect};
 use super::readiness::find_defect;
@@ -35,6 +36,7 @@ struct Accepted {
 /// Records the copy on disk as this node's own.
 pub(super) fn accept(directory: &Directory) -> Result<()> {
     overwrites::forget(directory)?;
+    content_check::forget(directory)?;
     write_monitor::forget(directory)?;
     record(directory, &Accepted { id: directory.id(), backup_label: backup_label(directory) })
 }
@@ -79,7 +81,7 @@ impl Postgresql {
             return Ok(defect);
         }
         let Some(evidence) = self.find_restore_in_place(orders, &accepted).await? else {
-            // The search may have marked suspect files.
+            // The search may have marked suspect or outdated files.
             return Ok(write_monitor::overwritten(&directory.data)
                 .filter(|_| !is_last_primary)
                 .map(Defect::OverwrittenFile));
@@ -117,6 +119,9 @@ impl Postgresql {
         }
         let version = self.site.version;
         let file = spawn_blocking(move || overwrites::find(&directory, version)).await??;
+        if file.is_none() {
+            self.content_check.run(&self.site, ReadWal::IfNeeded).await?;
+        }
         self.standby.next_search = Some(boot_now() + SEARCH_EVERY);
         Ok(file.map(|file| format!("{} was overwritten while the server was stopped", file.display())))
     }

@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::error::Elapsed;
 use tokio::time::sleep;
 
+use super::content_check::{ContentCheck, ReadWal};
 use super::installation::Installation;
 use super::locations::{self, Defect};
 use super::sql::{Link, QUICK};
@@ -73,6 +74,7 @@ impl Postgresql {
         if let Some(monitor) = &self.write_monitor {
             monitor.flush().await;
         }
+        self.content_check.run(&self.site, ReadWal::IfNeeded).await?;
         find_defect(&self.site).await
     }
 
@@ -92,7 +94,8 @@ impl Postgresql {
                     readiness.next_at = None;
                 }
                 if (server.is_ready() || server.has_settled()) && readiness.next_at.is_none_or(|at| at <= boot_now()) {
-                    let round = round(self.site.clone(), server.new_link().ok(), readiness.last.databases.clone());
+                    let databases = readiness.last.databases.clone();
+                    let round = round(self.site.clone(), self.content_check.clone(), server.new_link().ok(), databases);
                     readiness.running = Some(in_background(round));
                 }
                 return;
@@ -121,12 +124,19 @@ pub(super) async fn find_running_defect(site: &Installation) -> Result<Option<De
     find_defect(site).await
 }
 
-async fn round(site: Installation, mut link: Option<Link>, mut databases: Databases) -> Result<Findings> {
+async fn round(
+    site: Installation,
+    contents: ContentCheck,
+    mut link: Option<Link>,
+    mut databases: Databases,
+) -> Result<Findings> {
     let mut find = async || {
         if let Some(link) = &mut link {
             // As above, a full disk is reported instead.
             let _ = relations::verify(&site, link).await;
         }
+        // The next round repeats a failed check.
+        let _ = contents.run(&site, ReadWal::Always).await;
         find_running_defect(&site).await
     };
     if find().await?.is_some() {

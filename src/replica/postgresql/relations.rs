@@ -26,7 +26,7 @@ const INVENTORY: &str = "relations";
 /// In the data directory, where a replica can read it. Its lines are a lost file and its birth time. Backups skip names with this prefix.
 pub(super) const LOST: &str = "pgsql_tmp.lost";
 const DEFAULT_TABLESPACE: u32 = 1663;
-const GLOBAL_TABLESPACE: u32 = 1664;
+pub(super) const GLOBAL_TABLESPACE: u32 = 1664;
 const OLDEST_RUNNING_XID: &str = "SELECT txid_snapshot_xmin(txid_current_snapshot()) % 4294967296";
 
 /// The directories of relations, relative to the data directory.
@@ -191,7 +191,7 @@ fn file_number(name: &str) -> Option<u32> {
 }
 
 /// The OIDs of the tablespace and the database that a directory belongs to.
-fn identify(path: &str) -> Option<(u32, u32)> {
+pub(super) fn identify(path: &str) -> Option<(u32, u32)> {
     match path.split('/').collect::<Vec<_>>()[..] {
         ["global"] => Some((GLOBAL_TABLESPACE, 0)),
         ["base", database] => Some((DEFAULT_TABLESPACE, database.parse().ok()?)),

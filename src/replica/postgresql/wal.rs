@@ -21,12 +21,12 @@ const ALIGNMENT: u64 = 8;
 const CONTINUES: u16 = 1;
 const OVERWRITES: u16 = 8;
 /// Resource managers, and the types of their records. A switch ends a segment early.
-const RM_XLOG: u8 = 0;
+pub(super) const RM_XLOG: u8 = 0;
 const XLOG_CHECKPOINT_SHUTDOWN: u8 = 0x00;
 const XLOG_SWITCH: u8 = 0x40;
 const XLOG_END_OF_RECOVERY: u8 = 0x90;
-const RM_XACT: u8 = 1;
-const XACT_TYPE_MASK: u8 = 0x70;
+pub(super) const RM_XACT: u8 = 1;
+pub(super) const XACT_TYPE_MASK: u8 = 0x70;
 /// `COMMIT`, `PREPARE TRANSACTION` and `COMMIT PREPARED`.
 const XACT_COMMITS: [u8; 3] = [0x00, 0x10, 0x30];
 
@@ -110,12 +110,28 @@ pub(super) struct Activity {
     pub has_commits_after_restart: bool,
 }
 
-struct Record {
-    start: u64,
+pub(super) struct Record {
+    pub start: u64,
     previous: u64,
-    end: u64,
-    is_commit: bool,
-    is_restart: bool,
+    pub end: u64,
+    pub manager: u8,
+    pub kind: u8,
+    pub xid: u32,
+    bytes: Vec<u8>,
+}
+
+impl Record {
+    pub(super) fn body(&self) -> &[u8] {
+        &self.bytes[index(RECORD_HEADER)..]
+    }
+
+    fn is_commit(&self) -> bool {
+        self.manager == RM_XACT && XACT_COMMITS.contains(&(self.kind & XACT_TYPE_MASK))
+    }
+
+    fn is_restart(&self) -> bool {
+        self.manager == RM_XLOG && [XLOG_CHECKPOINT_SHUTDOWN, XLOG_END_OF_RECOVERY].contains(&self.kind)
+    }
 }
 
 impl Wal {
@@ -146,6 +162,11 @@ impl Wal {
 
     /// Reads to the end, from `known` (the end of a valid record) or, if that is later, from the start of recovery.
     pub(super) fn scan(&mut self, redo: u64, known: u64) -> Tail {
+        self.scan_while(redo, known, |_| true)
+    }
+
+    /// Like [`Self::scan`], but also ends after a record for which `visit` returns false.
+    pub(super) fn scan_while(&mut self, redo: u64, known: u64, mut visit: impl FnMut(&Record) -> bool) -> Tail {
         let mut end = known.max(redo);
         let mut previous = None;
         loop {
@@ -162,6 +183,9 @@ impl Wal {
                 return Tail { end, reach: end };
             }
             (previous, end) = (Some(record.start), record.end);
+            if !visit(&record) {
+                return Tail { end, reach: end };
+            }
         }
     }
 
@@ -172,11 +196,11 @@ impl Wal {
         while position < end {
             let record = self.record(position).ok()?;
             if position == from {
-                activity.has_restart = self.record(record.previous).is_ok_and(|previous| previous.is_restart);
+                activity.has_restart = self.record(record.previous).is_ok_and(|previous| previous.is_restart());
             }
-            activity.has_restart |= record.is_restart;
-            activity.has_commits |= record.is_commit;
-            activity.has_commits_after_restart |= record.is_commit && activity.has_restart;
+            activity.has_restart |= record.is_restart();
+            activity.has_commits |= record.is_commit();
+            activity.has_commits_after_restart |= record.is_commit() && activity.has_restart;
             position = record.end;
         }
         Some(activity)
@@ -233,8 +257,10 @@ impl Wal {
             start,
             previous: u64::from_ne_bytes(field(header, 8)),
             end,
-            is_commit: manager == RM_XACT && XACT_COMMITS.contains(&(kind & XACT_TYPE_MASK)),
-            is_restart: manager == RM_XLOG && [XLOG_CHECKPOINT_SHUTDOWN, XLOG_END_OF_RECOVERY].contains(&kind),
+            manager,
+            kind,
+            xid: u32::from_ne_bytes(field(header, 4)),
+            bytes,
         })
     }
 
@@ -290,7 +316,7 @@ fn read_at(path: &Path, offset: u64, length: u64) -> Option<Vec<u8>> {
     File::open(path).and_then(|file| file.read_exact_at(&mut bytes, offset)).ok().map(|()| bytes)
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; N])
 }
 

@@ -10,24 +10,24 @@ use super::restores::{assert_stays_intact, is_cloned_first};
 use super::{NODES, Pair, copy, until_copy};
 
 /// Creates a table with two rows. Both nodes get a `backup` of its file with one. Returns the file's path.
-fn table_with_backup(pair: &Pair) -> String {
+pub(super) fn table_with_backup(pair: &Pair, table: &str) -> String {
     let checkpoint = |rows| {
         pair.sql("n1", "CHECKPOINT").unwrap();
         let position = pair.sql("n1", "SELECT pg_current_wal_lsn()").unwrap();
         pair.until_sql(
             "n2",
-            &format!("SELECT count(*) FROM orders WHERE pg_last_wal_replay_lsn() >= '{position}'"),
+            &format!("SELECT count(*) FROM {table} WHERE pg_last_wal_replay_lsn() >= '{position}'"),
             rows,
         );
         pair.sql("n2", "CHECKPOINT").unwrap();
     };
-    pair.sql("n1", "CREATE TABLE orders AS SELECT 1").unwrap();
+    pair.sql("n1", &format!("CREATE TABLE {table} AS SELECT 1")).unwrap();
     checkpoint("1");
-    let file = listed_file(pair, "n2", "orders");
+    let file = listed_file(pair, "n2", table);
     for node in &NODES[..2] {
         pair.shell(node, &format!("cp -a {file} backup"));
     }
-    pair.sql("n1", "INSERT INTO orders VALUES (2)").unwrap();
+    pair.sql("n1", &format!("INSERT INTO {table} VALUES (2)")).unwrap();
     checkpoint("2");
     file
 }
@@ -85,7 +85,7 @@ fn an_overwritten_file_never_replaces_the_good_copy() {
         test_support::skip!("fanotify needs root");
         return;
     }
-    let file = table_with_backup(&pair);
+    let file = table_with_backup(&pair, "orders");
     let harmless = format!("cp {file} {file}.bak; chmod u+r {file}; tar --atime-preserve -cf tar {file}");
     pair.shell("n1", &harmless);
     assert_stays_intact(&pair, "n1", "harmless");

@@ -28,7 +28,7 @@ pub(super) fn is_cloned_first(pair: &Pair, start: impl FnOnce()) -> bool {
     is_cloned
 }
 
-fn is_cloned_after_halt(pair: &Pair, script: &str) -> bool {
+pub(super) fn is_cloned_after_halt(pair: &Pair, script: &str) -> bool {
     pair.halt();
     pair.shell("n2", script);
     is_cloned_first(pair, || expect(pair.ctl("run testpkg1"), 0, "runs on n1"))

@@ -1,0 +1,196 @@
+//! Decodes the effect of a WAL record on the data files. The layouts are those of `xlogrecord.h`, `xact.h` and `storage_xlog.h`.
+
+use serde::{Deserialize, Serialize};
+
+use super::wal::{RM_XACT, RM_XLOG, Record, XACT_TYPE_MASK, field};
+
+/// Resource managers, and the types of their records.
+const XLOG_FPI_FOR_HINT: u8 = 0xa0;
+const XACT_COMMIT: u8 = 0x00;
+/// Commit and abort, also of a prepared transaction.
+const XACT_ENDS: [u8; 4] = [XACT_COMMIT, 0x20, 0x30, 0x40];
+const XACT_HAS_INFO: u8 = 0x80;
+const RM_SMGR: u8 = 2;
+const SMGR_TRUNCATE: u8 = 0x20;
+const RM_DBASE: u8 = 4;
+const RM_HEAP2: u8 = 9;
+const HEAP2_MULTI_INSERT: u8 = 0x50;
+const RM_HEAP: u8 = 10;
+const HEAP_DELETE: u8 = 0x10;
+const HEAP_INPLACE: u8 = 0x70;
+const HEAP_TYPE_MASK: u8 = 0x70;
+const RM_BTREE: u8 = 11;
+const RM_SEQUENCE: u8 = 15;
+/// Hash, GIN, GiST, SP-GiST, BRIN, and the generic records of extensions.
+const RM_OTHER_INDEXES: [u8; 6] = [12, 13, 14, 16, 17, 20];
+
+/// The parts of a record's body. Lower ids are those of blocks.
+const ID_TOPLEVEL_XID: u8 = 252;
+const ID_ORIGIN: u8 = 253;
+const ID_DATA_LONG: u8 = 254;
+const ID_DATA_SHORT: u8 = 255;
+const BLOCK_FORK_MASK: u8 = 0x0f;
+const BLOCK_HAS_IMAGE: u8 = 0x10;
+const BLOCK_SAME_RELATION: u8 = 0x80;
+const IMAGE_HAS_HOLE: u8 = 0x01;
+const IMAGE_COMPRESSED_BEFORE_15: u8 = 0x02;
+const IMAGE_COMPRESSED: u8 = 0x1c;
+/// The optional parts of a commit or an abort, in their order.
+const XINFO_HAS_DATABASE: u32 = 1;
+const XINFO_HAS_SUBTRANSACTIONS: u32 = 2;
+const XINFO_HAS_RELATIONS: u32 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Relation {
+    pub tablespace: u32,
+    pub database: u32,
+    pub number: u32,
+}
+
+/// A block of a main fork.
+#[derive(Clone, Copy)]
+pub(super) struct Block {
+    pub relation: Relation,
+    pub number: u32,
+    /// The LSN that a table's page had before the record, if the record has an uncompressed image of it.
+    pub previous_lsn: Option<u64>,
+}
+
+pub(super) enum Effect {
+    /// The page gets the record's LSN.
+    Change(Block),
+    /// A change that deletes a row.
+    Deletion(Block),
+    /// The page may keep its LSN.
+    IndexChange(Block),
+    /// Hint bits, pruning or statistics, which change no row.
+    Maintenance(Block),
+    Truncation {
+        relation: Relation,
+        blocks: u32,
+    },
+    TransactionEnd {
+        is_commit: bool,
+        dropped: Vec<Relation>,
+    },
+    /// The database with this OID was created, moved or dropped.
+    Database(u32),
+}
+
+/// The LSN at the start of a page.
+pub(super) fn page_lsn(page: &[u8]) -> u64 {
+    let [high, low] = [0, 4].map(|at| u64::from(u32::from_ne_bytes(field(page, at))));
+    high << 32 | low
+}
+
+/// Only the first block of a record is considered.
+pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
+    let (block, mut data) = split(record.body(), version)?;
+    // An index page may be built from another page, whose LSN it then has.
+    let index_block = block.map(|block| Block { previous_lsn: None, ..block });
+    match (record.manager, record.kind & HEAP_TYPE_MASK) {
+        (RM_HEAP, HEAP_DELETE) => block.map(Effect::Deletion),
+        (RM_HEAP, HEAP_INPLACE) => block.map(Effect::Maintenance),
+        (RM_HEAP, _) | (RM_HEAP2, HEAP2_MULTI_INSERT) => block.map(Effect::Change),
+        (RM_HEAP2, _) => block.map(Effect::Maintenance),
+        (RM_XLOG, _) if record.kind == XLOG_FPI_FOR_HINT => block.map(Effect::Maintenance),
+        (RM_BTREE | RM_SEQUENCE, _) => index_block.map(Effect::Change),
+        (manager, _) if RM_OTHER_INDEXES.contains(&manager) => index_block.map(Effect::IndexChange),
+        (RM_SMGR, _) => {
+            // The other type creates an empty file.
+            let blocks = if record.kind == SMGR_TRUNCATE { data.u32()? } else { 0 };
+            Some(Effect::Truncation { relation: data.relation()?, blocks })
+        }
+        (RM_DBASE, _) => data.u32().map(Effect::Database),
+        (RM_XACT, _) if XACT_ENDS.contains(&(record.kind & XACT_TYPE_MASK)) => {
+            let dropped = if record.kind & XACT_HAS_INFO == 0 { Vec::new() } else { dropped_relations(data)? };
+            Some(Effect::TransactionEnd { is_commit: record.kind & XACT_TYPE_MASK == XACT_COMMIT, dropped })
+        }
+        _ => None,
+    }
+}
+
+/// The first block and the main data. A body has the headers of all its parts, and then their payloads in the same order.
+fn split(body: &[u8], version: u32) -> Option<(Option<Block>, Reader<'_>)> {
+    let compressed = if version < 15 { IMAGE_COMPRESSED_BEFORE_15 } else { IMAGE_COMPRESSED };
+    let mut reader = Reader(body);
+    let mut block_bytes = 0;
+    let mut main_bytes = 0;
+    let mut first = None;
+    while reader.0.len() > block_bytes + main_bytes {
+        match reader.u8()? {
+            ID_DATA_SHORT => main_bytes = reader.u8()?.into(),
+            ID_DATA_LONG => main_bytes = reader.u32()? as usize,
+            ID_ORIGIN => reader.skip(2)?,
+            ID_TOPLEVEL_XID => reader.skip(4)?,
+            id => {
+                let flags = reader.u8()?;
+                block_bytes += usize::from(reader.u16()?);
+                let mut has_plain_image = false;
+                if flags & BLOCK_HAS_IMAGE != 0 {
+                    block_bytes += usize::from(reader.u16()?);
+                    let _hole_offset = reader.u16()?;
+                    let image_flags = reader.u8()?;
+                    has_plain_image = image_flags & compressed == 0;
+                    if !has_plain_image && image_flags & IMAGE_HAS_HOLE != 0 {
+                        let _hole_length = reader.u16()?;
+                    }
+                }
+                let relation = if flags & BLOCK_SAME_RELATION == 0 { reader.relation() } else { None };
+                let number = reader.u32()?;
+                if id == 0 && flags & BLOCK_FORK_MASK == 0 {
+                    first = Some((relation?, number, has_plain_image));
+                }
+            }
+        }
+    }
+    let block = first.map(|(relation, number, has_plain_image)| Block {
+        relation,
+        number,
+        previous_lsn: has_plain_image.then(|| page_lsn(reader.0)),
+    });
+    reader.skip(block_bytes)?;
+    Some((block, reader))
+}
+
+fn dropped_relations(mut data: Reader) -> Option<Vec<Relation>> {
+    let _time = data.take::<8>()?;
+    let parts = data.u32()?;
+    if parts & XINFO_HAS_DATABASE != 0 {
+        data.skip(8)?;
+    }
+    if parts & XINFO_HAS_SUBTRANSACTIONS != 0 {
+        let count = data.u32()?;
+        data.skip(4 * count as usize)?;
+    }
+    let count = if parts & XINFO_HAS_RELATIONS == 0 { 0 } else { data.u32()? };
+    (0..count).map(|_| data.relation()).collect()
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl Reader<'_> {
+    fn skip(&mut self, length: usize) -> Option<()> {
+        self.0.split_off(..length).map(drop)
+    }
+
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.0.split_off(..N)?.try_into().ok()
+    }
+
+    fn u8(&mut self) -> Option<u8> {
+        self.take().map(u8::from_ne_bytes)
+    }
+
+    fn u16(&mut self) -> Option<u16> {
+        self.take().map(u16::from_ne_bytes)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.take().map(u32::from_ne_bytes)
+    }
+
+    fn relation(&mut self) -> Option<Relation> {
+        Some(Relation { tablespace: self.u32()?, database: self.u32()?, number: self.u32()? })
+    }
+}

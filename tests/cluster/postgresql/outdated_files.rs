@@ -1,0 +1,87 @@
+//! An older version of a data file returns in a way that neither file times nor fanotify reveal.
+
+use std::fs;
+
+use pkgctl::lab::Database;
+
+use super::overwrites::table_with_backup;
+use super::restores::{assert_stays_intact, is_cloned_after_halt, is_cloned_first};
+use super::{NODES, Pair, until_copy};
+use crate::updates::expect;
+
+const CREATE: &str = "for table in dropped emptied shrunk rewritten unlogged; do
+        psql -c \"CREATE TABLE $table (id serial PRIMARY KEY); CREATE INDEX ON $table USING hash (id);
+            INSERT INTO $table SELECT FROM generate_series(1, 2000)\"
+    done
+    createdb scratch";
+const REMOVE: &str = "psql -v ON_ERROR_STOP=1 <<END
+    SET wal_compression = on;
+    BEGIN; SAVEPOINT nested; DROP TABLE dropped; COMMIT;
+    TRUNCATE emptied RESTART IDENTITY;
+    DELETE FROM shrunk WHERE id > 10; VACUUM shrunk;
+    VACUUM FULL rewritten;
+    ALTER TABLE unlogged SET UNLOGGED;
+END";
+const DISCARD: &str = "psql scratch -c 'CREATE TABLE unwritten AS SELECT 1'; dropdb scratch
+    psql -c 'BEGIN; CREATE TABLE undone AS SELECT 1; CHECKPOINT; ROLLBACK'";
+
+fn the_server_may_remove_pages(pair: &Pair) {
+    let token = pair.bench.token();
+    let clones = pair.clones("n2");
+    pair.shell("n1", CREATE);
+    table_with_backup(pair, "checkpointed");
+    for (step, script) in [REMOVE, DISCARD].iter().enumerate() {
+        pair.shell("n1", script);
+        for node in &NODES[..2] {
+            assert_stays_intact(pair, node, &format!("{node}_{step}"));
+        }
+    }
+    assert_eq!((pair.bench.token(), pair.clones("n2")), (token, clones));
+}
+
+fn a_write_from_the_servers_namespace_is_detected(pair: &Pair) {
+    let file = table_with_backup(pair, "live");
+    let clones = pair.clones("n2");
+    pair.bench.ctl("n2", &["exec", "testpkg1", "--", "cp", "/run/database/backup", &format!("/run/database/{file}")]);
+    pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
+    pair.is_whole_with("n1");
+}
+
+fn a_write_at_the_moment_of_a_crash_is_detected(pair: &Pair) {
+    let lab = &pair.bench.lab;
+    let commits = Database::directory(lab.place("n2")).join("pg_xact/0000");
+    let backup = fs::read(&commits).unwrap();
+    table_with_backup(pair, "crashed");
+    lab.power_off("n2").unwrap();
+    fs::write(commits, backup).unwrap();
+    until_copy(&pair.bench, "n2", "stopped", "stale");
+    assert!(is_cloned_first(pair, || _ = lab.power_on("n2").unwrap()));
+}
+
+fn a_manual_start_does_not_hide_a_write(pair: &Pair) {
+    // The manual server must not recycle its WAL.
+    pair.sql("n1", "SELECT pg_switch_wal()").unwrap();
+    let file = table_with_backup(pair, "manual");
+    pair.halt();
+    // The query sets hint bits, which gives the page a new LSN.
+    let by_hand =
+        "rm main/standby.signal; pg_ctl start -w -D main -l manual.log; psql -c 'TABLE manual'; pg_ctl stop -D main";
+    pair.shell("n1", &format!("cp backup {file}; {by_hand}"));
+    expect(pair.ctl("run testpkg1"), 0, "runs on n2");
+    pair.is_whole_with("n2");
+}
+
+#[lab]
+fn an_outdated_file_is_detected_by_its_contents() {
+    let Some(pair) = Pair::new("") else { return };
+    the_server_may_remove_pages(&pair);
+    a_write_from_the_servers_namespace_is_detected(&pair);
+    a_write_at_the_moment_of_a_crash_is_detected(&pair);
+    let file = table_with_backup(&pair, "checksummed");
+    let checksums = "pg_checksums --disable -D main; pg_checksums --enable -D main";
+    assert!(is_cloned_after_halt(&pair, &format!("cp backup {file}; {checksums}")));
+    a_manual_start_does_not_hide_a_write(&pair);
+    for table in ["live", "crashed", "checksummed", "manual"] {
+        assert_eq!(pair.sql("n2", &format!("SELECT count(*) FROM {table}")).as_deref(), Ok("2"), "{table}");
+    }
+}
