@@ -137,11 +137,15 @@ impl Postgresql {
         settings
     }
 
+    pub(super) async fn wal_retention(&self) -> Result<String> {
+        let keep = self.database.keep_wal_mb.max(self.site.setting("wal_keep_size").await?.parse()?);
+        Ok(format!("wal_keep_size={keep}MB"))
+    }
+
     /// The server's command-line settings. A later one overrides an earlier one.
     pub(super) async fn fixed_settings(&self, start: Start) -> Result<Vec<String>> {
-        let keep = self.database.keep_wal_mb.max(self.site.setting("wal_keep_size").await?.parse()?);
         let mut settings = FIXED.map(str::to_owned).to_vec();
-        settings.push(format!("wal_keep_size={keep}MB"));
+        settings.push(self.wal_retention().await?);
         settings.extend(self.recovery_settings(start));
         // A follower has the WAL itself, but PostgreSQL requires the setting.
         if start == Start::Restore && self.site.setting("restore_command").await?.is_empty() {

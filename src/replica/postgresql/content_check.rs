@@ -1,12 +1,13 @@
 //! Detects data files that lack changes which the copy's own WAL has recorded, and marks them as overwritten.
 //!
-//! Unlike `overwrites` and `write_monitor`, it does not depend on when or how a file was written. It reads only one page of each file.
+//! Unlike `overwrites` and `write_monitor`, it does not depend on when or how a file was written. It reads only a few pages of each.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
@@ -15,7 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::directory::{CONTROL, Directory};
 use super::installation::Installation;
-use super::last_changes::{Change, DataFile, LastChanges, Layout, Lookup, Loss};
+use super::last_changes::{Change, Changed, LastChanges, Layout, Lookup, Segment, Slot};
 use super::relations::{self, GLOBAL_TABLESPACE};
 use super::wal::{Control, Wal, field};
 use super::wal_effects::{self, Relation, page_lsn};
@@ -27,6 +28,7 @@ const NOTE: &str = "last-changes";
 /// In the control file of every version, this constant precedes the block size and the number of blocks per file.
 const FLOAT_FORMAT: f64 = 1_234_567.0;
 const PG_DATABASE_OID: u32 = 1262;
+const HEADER_BYTES: usize = 24;
 /// The format of `pg_xact`.
 const STATUSES_PER_BYTE: u32 = 4;
 const STATUS_BLOCKS_PER_FILE: u32 = 32;
@@ -47,7 +49,7 @@ pub(super) enum ReadWal {
 struct Stored {
     id: CopyId,
     redo: u64,
-    durable: Vec<(DataFile, Change)>,
+    durable: Vec<(Slot, Change)>,
 }
 
 struct Progress {
@@ -68,6 +70,8 @@ struct Files<'a> {
     layout: Layout,
     /// By the OIDs of the tablespace and the database.
     directories: BTreeMap<(u32, u32), String>,
+    /// The changes of a file are looked up in a row.
+    last_changed: Cell<Option<(Segment, Changed)>>,
 }
 
 /// Accepts the files as they are.
@@ -188,14 +192,14 @@ impl<'a> Files<'a> {
         };
         let paths = relations::directories(data, site.version);
         let directories = paths.filter_map(|path| Some((relations::identify(&path)?, path))).collect();
-        Ok(Self { data, version: site.version, block_size, layout, directories })
+        Ok(Self { data, version: site.version, block_size, layout, directories, last_changed: Cell::default() })
     }
 
     /// Relative to the data directory.
-    fn path(&self, file: DataFile) -> Option<String> {
+    fn path(&self, file: Segment) -> Option<String> {
         match file {
-            DataFile::Commits(segment) => Some(format!("pg_xact/{segment:04X}")),
-            DataFile::Relation(Relation { tablespace, database, number }, segment) => {
+            Segment::Commits(segment) => Some(format!("pg_xact/{segment:04X}")),
+            Segment::Relation(Relation { tablespace, database, number }, segment) => {
                 let parent = self.directories.get(&(tablespace, database))?;
                 Some(if segment == 0 { format!("{parent}/{number}") } else { format!("{parent}/{number}.{segment}") })
             }
@@ -203,7 +207,7 @@ impl<'a> Files<'a> {
     }
 
     /// Deleted files are left to `relations`.
-    fn look_up(&self, file: DataFile, change: &Change) -> Lookup {
+    fn look_up(&self, file: Segment, change: &Change) -> Lookup {
         match self.compare(file, change) {
             Ok(lookup) => lookup,
             Err(error) if error.kind() == ErrorKind::NotFound => Lookup::Obsolete,
@@ -211,35 +215,51 @@ impl<'a> Files<'a> {
         }
     }
 
-    fn compare(&self, file: DataFile, change: &Change) -> io::Result<Lookup> {
-        let metadata = fs::metadata(self.data.join(self.path(file).ok_or(ErrorKind::NotFound)?))?;
-        let changed = (metadata.ctime(), metadata.ctime_nsec());
-        let offset = u64::from(change.block % self.layout.blocks_per_file) * u64::from(self.block_size);
-        Ok(match file {
-            _ if change.verified == Some(changed) => Lookup::Found(changed),
-            DataFile::Commits(_) if self.is_committed(change.xid)? => Lookup::Found(changed),
-            DataFile::Commits(_) => Lookup::Lost(Loss::NoPage),
-            DataFile::Relation(..) => match page_lsn(&self.read(file, offset)?) {
-                // A rollback empties the files that the transaction has created, and does not flush its WAL first.
-                0 if change.xid != 0 && matches!(self.is_committed(change.xid), Ok(false)) => Lookup::Obsolete,
-                0 => Lookup::Lost(Loss::NoPage),
-                lsn if lsn <= change.lsn => Lookup::Lost(Loss::OlderPage),
-                _ => Lookup::Found(changed),
-            },
+    fn compare(&self, file: Segment, change: &Change) -> io::Result<Lookup> {
+        let changed = self.changed(file)?;
+        if change.verified == Some(changed) {
+            return Ok(Lookup::Intact(changed));
+        }
+        if let Segment::Commits(_) = file {
+            return Ok(if self.is_committed(change.xid)? { Lookup::Intact(changed) } else { Lookup::Missing });
+        }
+        let header =
+            self.read(file, u64::from(change.block % self.layout.blocks_per_file) * u64::from(self.block_size))?;
+        Ok(match page_lsn(&header) {
+            // SP-GiST initializes a free page without WAL.
+            0 if header != [0; HEADER_BYTES] => Lookup::Obsolete,
+            // A rollback empties the files that the transaction has created, and does not flush its WAL first.
+            0 if change.xid != 0 && matches!(self.is_committed(change.xid), Ok(false)) => Lookup::Obsolete,
+            0 => Lookup::Missing,
+            lsn => Lookup::Page { lsn, changed },
         })
+    }
+
+    fn changed(&self, file: Segment) -> io::Result<Changed> {
+        if let Some((_, changed)) = self.last_changed.get().filter(|(last, _)| *last == file) {
+            return Ok(changed);
+        }
+        let metadata = fs::metadata(self.full_path(file)?)?;
+        let changed = (metadata.ctime(), metadata.ctime_nsec());
+        self.last_changed.set(Some((file, changed)));
+        Ok(changed)
+    }
+
+    fn full_path(&self, file: Segment) -> io::Result<PathBuf> {
+        Ok(self.data.join(self.path(file).ok_or(ErrorKind::NotFound)?))
     }
 
     fn is_committed(&self, xid: u32) -> io::Result<bool> {
         let per_file = self.layout.commits_per_file;
         let [statuses, ..] =
-            self.read(DataFile::Commits(xid / per_file), (xid % per_file / STATUSES_PER_BYTE).into())?;
+            self.read(Segment::Commits(xid / per_file), (xid % per_file / STATUSES_PER_BYTE).into())?;
         Ok((statuses >> (xid % STATUSES_PER_BYTE * 2)) & 0b11 == STATUS_COMMITTED)
     }
 
     /// Bytes beyond the end of the file are zero.
-    fn read(&self, file: DataFile, offset: u64) -> io::Result<[u8; 8]> {
-        let mut bytes = [0; 8];
-        File::open(self.data.join(self.path(file).ok_or(ErrorKind::NotFound)?))?.read_at(&mut bytes, offset)?;
+    fn read(&self, file: Segment, offset: u64) -> io::Result<[u8; HEADER_BYTES]> {
+        let mut bytes = [0; HEADER_BYTES];
+        File::open(self.full_path(file)?)?.read_at(&mut bytes, offset)?;
         Ok(bytes)
     }
 }

@@ -1,4 +1,4 @@
-//! Tracks a recent change of each data file, which every older version of that file lacks.
+//! Tracks a few recent changes of each data file, which an older version of that file lacks.
 //!
 //! A checkpoint makes all earlier changes durable. PostgreSQL then never removes one, except by a truncation or a drop.
 
@@ -8,44 +8,71 @@ use serde::{Deserialize, Serialize};
 
 use super::wal_effects::{Block, Effect, Relation};
 
+/// Neighbouring pages have separate slots, because the server may write its busiest page again before the next check.
+const SLOTS_PER_RANGE: u32 = 4;
+/// So do ranges of blocks that grow by this factor, because a truncation removes the last pages.
+const RANGE_FACTOR: u32 = 16;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum DataFile {
-    /// A segment of a main fork.
+pub(super) enum Segment {
+    /// A file of a main fork.
     Relation(Relation, u32),
-    /// A segment of `pg_xact`.
+    /// A file of `pg_xact`.
     Commits(u32),
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+/// The pages of a file that share one tracked change.
+pub(super) type Slot = (Segment, u32);
+/// A file's change time, in seconds and nanoseconds.
+pub(super) type Changed = (i64, i64);
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Change {
-    /// The start of the WAL record.
+    /// The page's LSN must be higher.
     pub lsn: u64,
     pub xid: u32,
     /// Counted from the start of the relation.
     pub block: u32,
-    /// The change may never reach the disk, so it counts only after it has been seen there.
-    is_optional: bool,
-    /// WAL is missing since the change, so its page may have been truncated.
+    /// The version of the file that was last found to have the change.
+    pub verified: Option<Changed>,
+    basis: Basis,
+    may_be_empty: bool,
+    /// WAL is missing since the last lookup, so the page may have been truncated.
     precedes_gap: bool,
-    /// The file's change time when it was last found to have the change.
-    pub verified: Option<(i64, i64)>,
     #[serde(skip)]
     loss: Option<Loss>,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Basis {
+    /// The WAL record gives the page its LSN on every copy.
+    #[default]
+    Logged,
+    /// The record's LSN may never reach the disk, so the first lookup decides which LSN counts.
+    Unconfirmed,
+    /// That LSN may be higher than on the primary.
+    Observed,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Loss {
+enum Loss {
     OlderPage,
-    /// The file is too short, or has zeros.
     NoPage,
 }
 
 /// The result of looking for a change on disk.
+#[derive(Clone, Copy)]
 pub(super) enum Lookup {
-    /// With the file's change time.
-    Found((i64, i64)),
-    Lost(Loss),
+    /// The file is unchanged, or has the commit.
+    Intact(Changed),
+    Page {
+        lsn: u64,
+        changed: Changed,
+    },
+    /// The file is too short, or has zeros.
+    Missing,
     /// The file may rightly lack the change.
     Obsolete,
     Unreadable,
@@ -61,67 +88,95 @@ pub(super) struct Layout {
 #[derive(Default)]
 pub(super) struct LastChanges {
     /// Before the last checkpoint.
-    pub durable: BTreeMap<DataFile, Change>,
+    pub durable: BTreeMap<Slot, Change>,
     /// In WAL order: the last change before the newest checkpoint, and the first and the last after it. A busy file's last change is
     /// too recent for every checkpoint.
-    pending: BTreeMap<DataFile, Vec<Change>>,
+    pending: BTreeMap<Slot, Vec<Change>>,
+}
+
+impl Layout {
+    fn slot(self, relation: Relation, block: u32) -> Slot {
+        let range = block.checked_ilog(RANGE_FACTOR).unwrap_or_default();
+        (Segment::Relation(relation, block / self.blocks_per_file), range * SLOTS_PER_RANGE + block % SLOTS_PER_RANGE)
+    }
 }
 
 impl Change {
+    /// For the record that starts at `lsn`.
     pub(super) fn new(lsn: u64, xid: u32) -> Self {
-        Self { lsn, xid, block: 0, is_optional: false, precedes_gap: false, verified: None, loss: None }
+        Self { lsn, xid, ..Self::default() }
     }
 
     /// Returns whether the change is still worth tracking.
-    fn update(&mut self, lookup: Lookup) -> bool {
+    fn update(&mut self, lookup: Lookup, redo: u64) -> bool {
+        let is_unconfirmed = self.basis == Basis::Unconfirmed;
         match lookup {
-            Lookup::Found(time) => {
-                self.verified = Some(time);
-                self.is_optional = false;
+            // A power failure could still undo this version of the page.
+            Lookup::Page { lsn, .. } if lsn > redo && (is_unconfirmed || self.precedes_gap) => {}
+            Lookup::Page { lsn, changed } if is_unconfirmed => {
+                *self = Self { lsn: lsn - 1, basis: Basis::Observed, verified: Some(changed), ..*self };
             }
-            Lookup::Lost(loss) => self.loss = Some(loss),
+            Lookup::Page { lsn, .. } if lsn <= self.lsn => self.loss = Some(Loss::OlderPage),
+            Lookup::Page { changed, .. } | Lookup::Intact(changed) => {
+                self.verified = Some(changed);
+                self.precedes_gap = false;
+            }
+            Lookup::Missing => self.loss = Some(Loss::NoPage),
             Lookup::Obsolete => return false,
             Lookup::Unreadable => {}
         }
-        !self.is_optional
+        self.basis != Basis::Unconfirmed
     }
 }
 
 impl LastChanges {
     /// `redo` is the start of the newest completed checkpoint.
     pub(super) fn apply(&mut self, effect: Effect, change: Change, redo: u64, layout: Layout) {
+        let slot_of = |block: Block| layout.slot(block.relation, block.number);
+        let unconfirmed = |block| Change { block, basis: Basis::Unconfirmed, ..change };
         match effect {
-            Effect::Change(block) | Effect::Deletion(block) | Effect::IndexChange(block) => {
-                // `DROP DATABASE` discards unwritten pages and forces a checkpoint before it logs anything else.
-                if matches!(effect, Effect::Deletion(_)) && Some(block.relation) == layout.pg_database {
-                    for pending in self.pending.values_mut().flatten() {
-                        pending.is_optional = true;
-                    }
-                }
-                self.check_image(block, layout);
-                let is_optional = matches!(effect, Effect::IndexChange(_));
-                self.push(file_of(block, layout), Change { block: block.number, is_optional, ..change }, redo);
+            Effect::Deletion(block) if Some(block.relation) == layout.pg_database => self.begin_database_drop(),
+            Effect::Change(block) | Effect::Deletion(block) | Effect::FirstRow(block) => {
+                self.check_previous_version(slot_of(block), block, matches!(effect, Effect::FirstRow(_)));
+                self.push(slot_of(block), Change { block: block.number, ..change }, redo);
             }
-            Effect::Maintenance(block) => self.check_image(block, layout),
-            Effect::Truncation { relation, blocks } => self.truncate(relation, blocks),
+            Effect::IndexChange(block) => self.push(slot_of(block), unconfirmed(block.number), redo),
+            Effect::Hint(block) => self.check_previous_version(slot_of(block), block, false),
+            Effect::Pruning(block) => {
+                let slot = slot_of(block);
+                self.check_previous_version(slot, block, false);
+                for change in self.pending.get_mut(&slot).into_iter().flatten().chain(self.durable.get_mut(&slot)) {
+                    change.may_be_empty |= change.block == block.number;
+                }
+            }
+            Effect::Truncation { relation, blocks } => {
+                self.truncate(relation, blocks);
+                for block in blocks.saturating_sub(SLOTS_PER_RANGE)..blocks {
+                    self.push(layout.slot(relation, block), unconfirmed(block), redo);
+                }
+            }
             Effect::TransactionEnd { is_commit, dropped } => {
                 for relation in dropped {
                     self.truncate(relation, 0);
                 }
                 if is_commit {
-                    self.push(DataFile::Commits(change.xid / layout.commits_per_file), change, redo);
+                    self.push((Segment::Commits(change.xid / layout.commits_per_file), 0), change, redo);
                 }
             }
             Effect::Database(oid) => {
-                let is_inside = |file: &DataFile| matches!(file, DataFile::Relation(it, _) if it.database == oid);
-                self.durable.retain(|file, _| !is_inside(file));
-                self.pending.retain(|file, _| !is_inside(file));
+                let is_inside = |slot: &Slot| matches!(slot.0, Segment::Relation(it, _) if it.database == oid);
+                self.durable.retain(|slot, _| !is_inside(slot));
+                self.pending.retain(|slot, _| !is_inside(slot));
             }
         }
     }
 
-    fn push(&mut self, file: DataFile, change: Change, redo: u64) {
-        let pending = self.pending.entry(file).or_default();
+    fn push(&mut self, slot: Slot, mut change: Change, redo: u64) {
+        let pending = self.pending.entry(slot).or_default();
+        // `nextval` after a savepoint has no transaction id, although the sequence's creation can still be rolled back.
+        if change.xid == 0 {
+            change.xid = pending.last().or(self.durable.get(&slot)).map_or(0, |earlier| earlier.xid);
+        }
         match pending[..] {
             _ if change.lsn < redo => pending.clear(),
             [.., first, _] if first.lsn >= redo => _ = pending.pop(),
@@ -130,21 +185,27 @@ impl LastChanges {
         pending.push(change);
     }
 
-    /// Even a query can give an outdated page a new LSN, but the WAL then has the outdated image.
-    fn check_image(&mut self, block: Block, layout: Layout) {
-        if let Some(lsn) = block.previous_lsn
-            && let Some(change) = self.durable.get_mut(&file_of(block, layout))
-            && change.block == block.number
-            && (1..=change.lsn).contains(&lsn)
-        {
+    /// `DROP DATABASE` discards unwritten pages and forces a checkpoint before the WAL names the database.
+    fn begin_database_drop(&mut self) {
+        for change in self.pending.range_mut(..(Segment::Commits(0), 0)).flat_map(|(_, pending)| pending) {
+            change.basis = Basis::Unconfirmed;
+        }
+    }
+
+    /// Even a query can give an outdated page a new LSN, but its record shows the page that the server has found.
+    fn check_previous_version(&mut self, slot: Slot, block: Block, was_empty: bool) {
+        let Some(change) = self.durable.get_mut(&slot) else { return };
+        let was_older = block.previous_lsn.is_some_and(|lsn| (1..=change.lsn).contains(&lsn));
+        let has_lost_rows = was_empty && !change.may_be_empty;
+        if change.block == block.number && change.basis == Basis::Logged && (was_older || has_lost_rows) {
             change.loss = Some(Loss::OlderPage);
         }
     }
 
     fn truncate(&mut self, relation: Relation, blocks: u32) {
-        let files = DataFile::Relation(relation, 0)..=DataFile::Relation(relation, u32::MAX);
-        self.durable.extract_if(files.clone(), |_, change| change.block >= blocks).for_each(drop);
-        let emptied = self.pending.extract_if(files, |_, pending| {
+        let slots = (Segment::Relation(relation, 0), 0)..=(Segment::Relation(relation, u32::MAX), u32::MAX);
+        self.durable.extract_if(slots.clone(), |_, change| change.block >= blocks).for_each(drop);
+        let emptied = self.pending.extract_if(slots, |_, pending| {
             pending.retain(|change| change.block < blocks);
             pending.is_empty()
         });
@@ -160,20 +221,21 @@ impl LastChanges {
         self.discard_pending();
         for change in self.durable.values_mut() {
             change.precedes_gap = true;
+            change.may_be_empty = true;
         }
     }
 
     /// Looks up the changes before `redo`, and returns whether one appears to be lost. The WAL must have been applied up to the end of
     /// that checkpoint.
-    pub(super) fn verify(&mut self, redo: u64, look_up: impl Fn(DataFile, &Change) -> Lookup) -> bool {
-        self.durable.retain(|file, change| change.loss.is_some() || change.update(look_up(*file, change)));
-        self.pending.retain(|file, pending| {
+    pub(super) fn verify(&mut self, redo: u64, look_up: impl Fn(Segment, &Change) -> Lookup) -> bool {
+        self.durable.retain(|slot, change| change.loss.is_some() || change.update(look_up(slot.0, change), redo));
+        self.pending.retain(|slot, pending| {
             let due = pending.partition_point(|change| change.lsn < redo);
             if let Some(mut change) = pending.drain(..due).next_back()
-                && self.durable.get(file).is_none_or(|earlier| earlier.loss.is_none())
-                && change.update(look_up(*file, &change))
+                && self.durable.get(slot).is_none_or(|earlier| earlier.loss.is_none())
+                && change.update(look_up(slot.0, &change), redo)
             {
-                self.durable.insert(*file, change);
+                self.durable.insert(*slot, change);
             }
             !pending.is_empty()
         });
@@ -181,20 +243,16 @@ impl LastChanges {
     }
 
     /// The files that have lost a change. The WAL that was written during `verify` must have been applied.
-    pub(super) fn outdated(&self) -> impl Iterator<Item = DataFile> {
+    pub(super) fn outdated(&self) -> impl Iterator<Item = Segment> {
         let is_proven =
             |change: &Change| change.loss.is_some_and(|loss| loss == Loss::OlderPage || !change.precedes_gap);
-        self.durable.iter().filter(move |(_, change)| is_proven(change)).map(|(file, _)| *file)
+        self.durable.iter().filter(move |(_, change)| is_proven(change)).map(|(slot, _)| slot.0)
     }
 
     /// Each loss is reported once, so that an operator can accept the file.
     pub(super) fn forget_lost(&mut self) {
         self.durable.retain(|_, change| change.loss.is_none());
     }
-}
-
-fn file_of(block: Block, layout: Layout) -> DataFile {
-    DataFile::Relation(block.relation, block.number / layout.blocks_per_file)
 }
 
 #[cfg(test)]
@@ -215,9 +273,13 @@ mod tests {
         changes
     }
 
-    fn is_reported(changes: &mut LastChanges, redo: u64, loss: Option<Loss>) -> bool {
-        changes.verify(redo, |_, _| loss.map_or(Lookup::Found((0, 0)), Lookup::Lost));
-        changes.outdated().any(|file| file == DataFile::Relation(TABLE, 1))
+    fn page(lsn: u64) -> Lookup {
+        Lookup::Page { lsn, changed: (0, 0) }
+    }
+
+    fn is_reported(changes: &mut LastChanges, redo: u64, lookup: Lookup) -> bool {
+        changes.verify(redo, |_, _| lookup);
+        changes.outdated().any(|file| file == Segment::Relation(TABLE, 1))
     }
 
     #[test]
@@ -233,8 +295,8 @@ mod tests {
         ];
         for (case, effect, expected) in cases {
             let mut changes = after([Effect::Change(BLOCK), effect]);
-            assert!(!is_reported(&mut changes, 10, Some(Loss::NoPage)), "{case}, before the checkpoint");
-            assert_eq!(is_reported(&mut changes, 15, Some(Loss::NoPage)), expected, "{case}");
+            assert!(!is_reported(&mut changes, 10, Lookup::Missing), "{case}, before the checkpoint");
+            assert_eq!(is_reported(&mut changes, 15, Lookup::Missing), expected, "{case}");
         }
     }
 
@@ -242,34 +304,64 @@ mod tests {
     fn a_busy_file_is_checked_in_bounded_memory() {
         let mut changes = after((0..100).map(|_| Effect::Change(BLOCK)));
         assert_eq!(changes.pending.values().flatten().count(), 2);
-        assert!(is_reported(&mut changes, 500, Some(Loss::OlderPage)));
-        assert!(is_reported(&mut changes, 2000, None), "a later change hides the loss");
+        assert!(is_reported(&mut changes, 500, page(5)));
+        assert!(is_reported(&mut changes, 2000, page(1500)), "a later change hides the loss");
         changes.forget_lost();
-        assert!(!is_reported(&mut changes, 2000, Some(Loss::OlderPage)));
+        assert!(!is_reported(&mut changes, 2000, page(5)));
     }
 
     #[test]
-    fn only_an_older_page_counts_after_a_gap() {
-        for (loss, expected) in [(Loss::OlderPage, true), (Loss::NoPage, false)] {
-            let mut changes = after([Effect::IndexChange(BLOCK)]);
-            assert!(!is_reported(&mut changes, 15, None));
-            changes.skip_gap();
-            assert_eq!(is_reported(&mut changes, 50, Some(loss)), expected);
-        }
+    fn a_rewritten_page_does_not_hide_its_neighbour() {
+        let mut changes = after([Effect::Change(BLOCK), Effect::Change(Block { number: 13, ..BLOCK })]);
+        assert!(changes.verify(50, |_, change| if change.block == 13 { page(21) } else { Lookup::Missing }));
     }
 
     #[test]
-    fn an_outdated_image_counts_although_the_page_is_newer() {
-        for (lsn, expected) in [(0, false), (10, true), (11, false)] {
+    fn a_gap_excuses_a_missing_page_until_a_durable_one_is_found() {
+        for (first, expected) in [(page(5), true), (Lookup::Missing, false), (page(11), true), (page(60), false)] {
             let mut changes = after([Effect::Change(BLOCK)]);
-            assert!(!is_reported(&mut changes, 15, None));
-            changes.apply(
-                Effect::Maintenance(Block { previous_lsn: Some(lsn), ..BLOCK }),
-                Change::new(20, 0),
-                15,
-                LAYOUT,
-            );
-            assert_eq!(is_reported(&mut changes, 15, None), expected, "LSN {lsn}");
+            assert!(!is_reported(&mut changes, 15, page(11)));
+            changes.skip_gap();
+            is_reported(&mut changes, 50, first);
+            assert_eq!(is_reported(&mut changes, 50, Lookup::Missing), expected);
         }
+    }
+
+    #[test]
+    fn an_unconfirmed_page_counts_with_the_durable_lsn_that_is_found() {
+        for (first, then, expected) in [(5, 5, false), (5, 4, true), (60, 5, false)] {
+            for effect in [Effect::IndexChange(BLOCK), Effect::Truncation { relation: TABLE, blocks: 12 }] {
+                let mut changes = after([effect]);
+                assert!(!is_reported(&mut changes, 15, page(first)));
+                assert_eq!(is_reported(&mut changes, 15, page(then)), expected, "{first}, then {then}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_record_reveals_the_outdated_page_that_it_changes() {
+        let image = |lsn| Effect::Hint(Block { previous_lsn: Some(lsn), ..BLOCK });
+        let cases = [
+            ("an older image", vec![image(10)], true),
+            ("a current or new image", vec![image(11), image(0)], false),
+            ("an empty page", vec![Effect::FirstRow(BLOCK)], true),
+            ("a page that vacuum has emptied", vec![Effect::Pruning(BLOCK), Effect::FirstRow(BLOCK)], false),
+        ];
+        for (case, effects, expected) in cases {
+            let mut changes = after([Effect::Change(BLOCK)]);
+            assert!(!is_reported(&mut changes, 15, page(11)));
+            for effect in effects {
+                changes.apply(effect, Change::new(20, 0), 15, LAYOUT);
+            }
+            assert_eq!(is_reported(&mut changes, 15, page(21)), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_change_without_a_transaction_id_keeps_the_earlier_one() {
+        let mut changes = after([Effect::Change(BLOCK)]);
+        changes.apply(Effect::Change(BLOCK), Change::new(20, 0), 50, LAYOUT);
+        assert!(!is_reported(&mut changes, 50, page(21)));
+        assert!(changes.durable.values().map(|change| (change.lsn, change.xid)).eq([(20, 7)]));
     }
 }

@@ -84,7 +84,7 @@ use self::sql::Link;
 use self::standby::Standby;
 use self::survey::Survey;
 use self::write_monitor::WriteMonitor;
-use super::controller::{Driver, Fatal, Resigned};
+use super::controller::{Driver, Fatal, Resigned, log};
 use super::server::Shared;
 use crate::engine::BootTime;
 use crate::engine::replication::{Guidance, Orders, Positions, Upstream, Warning};
@@ -245,6 +245,9 @@ impl Driver for Postgresql {
 
     async fn stop(&mut self) -> Result<()> {
         self.shut_down(shutdown::ARCHIVER_GRACE).await?;
+        if let Err(error) = self.retain_wal_while_stopped().await {
+            log(&format!("a server that is started by hand may not keep its WAL: {error:#}"));
+        }
         self.archiver.finish(self.stop_plan().archive.duration()).await;
         Ok(())
     }

@@ -13,6 +13,7 @@ use super::config::{STANDBY_NAMES, application_name, literal, standby_names};
 use super::directory::{Directory, replace};
 use super::installation::assignment;
 use super::trial::Trial;
+use super::wal::Control;
 use super::{Postgresql, access};
 use crate::engine::BootTime;
 use crate::engine::replication::{Orders, Warning};
@@ -24,6 +25,8 @@ pub(super) type Settings = BTreeMap<String, String>;
 pub(super) const AUTO_CONF: &str = "postgresql.auto.conf";
 /// In the work directory: the last configuration of the package that passed its trial.
 const NOTE: &str = "configuration";
+/// Ends the line that applies only to a server that is started by hand.
+const UNTIL_NEXT_START: &str = " # pkgctl removes this line at its next start\n";
 const TRIAL_RETRY: Duration = Duration::from_secs(30);
 
 /// A configuration that failed its trial.
@@ -89,6 +92,29 @@ impl Postgresql {
         self.site.directory.write_note(NOTE, &wanted)?;
         (self.configuration, self.rejection) = (wanted, None);
         Ok(true)
+    }
+
+    /// A primary that is started by hand must keep its WAL, for the replicas and for the content check.
+    pub(super) async fn retain_wal_while_stopped(&mut self) -> Result<()> {
+        if self.guidance_for_copy().is_none() || !Control::read(&self.site.directory.data)?.state.is_primary() {
+            return Ok(());
+        }
+        self.disk.check().await?;
+        self.set_stopped_setting(Some(&self.wal_retention().await?))
+    }
+
+    /// Keeps an operator's own line for the same setting.
+    pub(super) fn set_stopped_setting(&self, setting: Option<&str>) -> Result<()> {
+        let path = self.site.directory.data.join(AUTO_CONF);
+        let old = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let lines = old.split_inclusive(|byte| *byte == b'\n');
+        let mut new: Vec<u8> =
+            lines.filter(|line| !line.ends_with(UNTIL_NEXT_START.as_bytes())).flatten().copied().collect();
+        if let Some(setting) = setting {
+            let separator = if new.ends_with(b"\n") { "" } else { "\n" };
+            new.extend([separator, setting, UNTIL_NEXT_START].concat().bytes());
+        }
+        replace(&path, new)
     }
 
     /// Returns whether the file has changed.

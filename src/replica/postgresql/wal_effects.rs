@@ -11,7 +11,9 @@ const XACT_COMMIT: u8 = 0x00;
 const XACT_ENDS: [u8; 4] = [XACT_COMMIT, 0x20, 0x30, 0x40];
 const XACT_HAS_INFO: u8 = 0x80;
 const RM_SMGR: u8 = 2;
+const SMGR_CREATE: u8 = 0x10;
 const SMGR_TRUNCATE: u8 = 0x20;
+const SMGR_TRUNCATES_MAIN_FORK: u32 = 1;
 const RM_DBASE: u8 = 4;
 const RM_HEAP2: u8 = 9;
 const HEAP2_MULTI_INSERT: u8 = 0x50;
@@ -19,6 +21,7 @@ const RM_HEAP: u8 = 10;
 const HEAP_DELETE: u8 = 0x10;
 const HEAP_INPLACE: u8 = 0x70;
 const HEAP_TYPE_MASK: u8 = 0x70;
+const HEAP_INIT_PAGE: u8 = 0x80;
 const RM_BTREE: u8 = 11;
 const RM_SEQUENCE: u8 = 15;
 /// Hash, GIN, GiST, SP-GiST, BRIN, and the generic records of extensions.
@@ -61,10 +64,14 @@ pub(super) enum Effect {
     Change(Block),
     /// A change that deletes a row.
     Deletion(Block),
+    /// A change that adds the first row to an empty page.
+    FirstRow(Block),
     /// The page may keep its LSN.
     IndexChange(Block),
-    /// Hint bits, pruning or statistics, which change no row.
-    Maintenance(Block),
+    /// Hint bits or statistics.
+    Hint(Block),
+    /// The page may become empty.
+    Pruning(Block),
     Truncation {
         relation: Relation,
         blocks: u32,
@@ -90,16 +97,17 @@ pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
     let index_block = block.map(|block| Block { previous_lsn: None, ..block });
     match (record.manager, record.kind & HEAP_TYPE_MASK) {
         (RM_HEAP, HEAP_DELETE) => block.map(Effect::Deletion),
-        (RM_HEAP, HEAP_INPLACE) => block.map(Effect::Maintenance),
+        (RM_HEAP, HEAP_INPLACE) => block.map(Effect::Hint),
+        (RM_HEAP | RM_HEAP2, _) if record.kind & HEAP_INIT_PAGE != 0 => block.map(Effect::FirstRow),
         (RM_HEAP, _) | (RM_HEAP2, HEAP2_MULTI_INSERT) => block.map(Effect::Change),
-        (RM_HEAP2, _) => block.map(Effect::Maintenance),
-        (RM_XLOG, _) if record.kind == XLOG_FPI_FOR_HINT => block.map(Effect::Maintenance),
+        (RM_HEAP2, _) => block.map(Effect::Pruning),
+        (RM_XLOG, _) if record.kind == XLOG_FPI_FOR_HINT => block.map(Effect::Hint),
         (RM_BTREE | RM_SEQUENCE, _) => index_block.map(Effect::Change),
         (manager, _) if RM_OTHER_INDEXES.contains(&manager) => index_block.map(Effect::IndexChange),
-        (RM_SMGR, _) => {
-            // The other type creates an empty file.
-            let blocks = if record.kind == SMGR_TRUNCATE { data.u32()? } else { 0 };
-            Some(Effect::Truncation { relation: data.relation()?, blocks })
+        (RM_SMGR, SMGR_CREATE) => Some(Effect::Truncation { relation: data.relation()?, blocks: 0 }),
+        (RM_SMGR, SMGR_TRUNCATE) => {
+            let truncation = Effect::Truncation { blocks: data.u32()?, relation: data.relation()? };
+            (data.u32()? & SMGR_TRUNCATES_MAIN_FORK != 0).then_some(truncation)
         }
         (RM_DBASE, _) => data.u32().map(Effect::Database),
         (RM_XACT, _) if XACT_ENDS.contains(&(record.kind & XACT_TYPE_MASK)) => {

@@ -9,7 +9,7 @@ use super::restores::{assert_stays_intact, is_cloned_after_halt, is_cloned_first
 use super::{NODES, Pair, until_copy};
 use crate::updates::expect;
 
-const CREATE: &str = "for table in dropped emptied shrunk rewritten unlogged; do
+const CREATE: &str = "for table in dropped emptied shrunk refilled rewritten unlogged; do
         psql -c \"CREATE TABLE $table (id serial PRIMARY KEY); CREATE INDEX ON $table USING hash (id);
             INSERT INTO $table SELECT FROM generate_series(1, 2000)\"
     done
@@ -19,6 +19,7 @@ const REMOVE: &str = "psql -v ON_ERROR_STOP=1 <<END
     BEGIN; SAVEPOINT nested; DROP TABLE dropped; COMMIT;
     TRUNCATE emptied RESTART IDENTITY;
     DELETE FROM shrunk WHERE id > 10; VACUUM shrunk;
+    DELETE FROM refilled; VACUUM (TRUNCATE false) refilled; INSERT INTO refilled SELECT FROM generate_series(1, 2000);
     VACUUM FULL rewritten;
     ALTER TABLE unlogged SET UNLOGGED;
 END";
@@ -59,16 +60,15 @@ fn a_write_at_the_moment_of_a_crash_is_detected(pair: &Pair) {
 }
 
 fn a_manual_start_does_not_hide_a_write(pair: &Pair) {
-    // The manual server must not recycle its WAL.
-    pair.sql("n1", "SELECT pg_switch_wal()").unwrap();
     let file = table_with_backup(pair, "manual");
     pair.halt();
-    // The query sets hint bits, which gives the page a new LSN.
-    let by_hand =
-        "rm main/standby.signal; pg_ctl start -w -D main -l manual.log; psql -c 'TABLE manual'; pg_ctl stop -D main";
+    // The query sets hint bits, which gives the page a new LSN. By default, the stop would recycle the record of that.
+    let by_hand = "rm main/standby.signal; pg_ctl start -w -D main -l manual.log
+        psql -c 'TABLE manual' -c 'SELECT pg_switch_wal()'; pg_ctl stop -D main";
     pair.shell("n1", &format!("cp backup {file}; {by_hand}"));
     expect(pair.ctl("run testpkg1"), 0, "runs on n2");
     pair.is_whole_with("n2");
+    pair.shell("n1", "! grep wal_keep_size main/postgresql.auto.conf");
 }
 
 #[lab]
