@@ -59,13 +59,29 @@ fn a_write_at_the_moment_of_a_crash_is_detected(pair: &Pair) {
     assert!(is_cloned_first(pair, || _ = lab.power_on("n2").unwrap()));
 }
 
-fn a_manual_start_does_not_hide_a_write(pair: &Pair) {
-    let file = table_with_backup(pair, "manual");
+/// Restores the backup on the halted primary n1, and runs a statement there. By default, the stop would recycle its WAL.
+fn restore_and_run_by_hand(pair: &Pair, table: &str, sql: &str) {
+    let file = table_with_backup(pair, table);
     pair.halt();
-    // The query sets hint bits, which gives the page a new LSN. By default, the stop would recycle the record of that.
-    let by_hand = "rm main/standby.signal; pg_ctl start -w -D main -l manual.log
-        psql -c 'TABLE manual' -c 'SELECT pg_switch_wal()'; pg_ctl stop -D main";
-    pair.shell("n1", &format!("cp backup {file}; {by_hand}"));
+    let start = "rm main/standby.signal; pg_ctl start -w -D main -l manual.log -o --synchronous_standby_names=";
+    pair.shell(
+        "n1",
+        &format!("cp backup {file}; {start}; psql -c '{sql}' -c 'SELECT pg_switch_wal()'; pg_ctl stop -D main"),
+    );
+}
+
+fn commits_on_an_outdated_primary_need_a_decision(pair: &Pair) {
+    pair.move_to("n1");
+    restore_and_run_by_hand(pair, "forked", "INSERT INTO forked VALUES (3), (4)");
+    assert_ne!(pair.ctl("run testpkg1").0, 0);
+    pair.until_reported("n1", "problem", "commits that were made outside pkgctl");
+    expect(pair.ctl("replica rebuild testpkg1 --node n1"), 0, "in sync");
+    pair.is_whole_with("n2");
+}
+
+fn a_manual_start_does_not_hide_a_write(pair: &Pair) {
+    // The query sets hint bits, which gives the page a new LSN.
+    restore_and_run_by_hand(pair, "manual", "TABLE manual");
     expect(pair.ctl("run testpkg1"), 0, "runs on n2");
     pair.is_whole_with("n2");
     pair.shell("n1", "! grep wal_keep_size main/postgresql.auto.conf");
@@ -81,7 +97,8 @@ fn an_outdated_file_is_detected_by_its_contents() {
     let checksums = "pg_checksums --disable -D main; pg_checksums --enable -D main";
     assert!(is_cloned_after_halt(&pair, &format!("cp backup {file}; {checksums}")));
     a_manual_start_does_not_hide_a_write(&pair);
-    for table in ["live", "crashed", "checksummed", "manual"] {
+    commits_on_an_outdated_primary_need_a_decision(&pair);
+    for table in ["live", "crashed", "checksummed", "manual", "forked"] {
         assert_eq!(pair.sql("n2", &format!("SELECT count(*) FROM {table}")).as_deref(), Ok("2"), "{table}");
     }
 }
