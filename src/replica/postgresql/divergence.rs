@@ -6,9 +6,9 @@
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
 
+use super::Postgresql;
 use super::timeline::History;
 use super::wal::{Activity, Control, ControlState};
-use super::{Postgresql, write_monitor};
 use crate::engine::replication::{CopyId, Orders, SyncState, outside_writes_advice};
 use crate::replica::controller::log;
 
@@ -149,15 +149,9 @@ impl Postgresql {
         }
     }
 
-    /// A last primary with an overwritten file leaves the start to a standby, which lacks any commits that were made by hand.
-    pub(super) async fn detect_commits_on_damaged_primary(&self, orders: &Orders) -> Result<()> {
+    /// For a last primary that leaves the start to a standby, which lacks any commits that were made by hand.
+    pub(super) async fn detect_commits_since_stop(&self) -> Result<()> {
         let directory = &self.site.directory;
-        let is_last_primary = orders.upstream.is_none() && orders.state == Some(SyncState::InSync);
-        let is_passed_over =
-            is_last_primary && self.has_standby() && write_monitor::overwritten(&directory.data).is_some();
-        if !is_passed_over || directory.has_outside_writes() {
-            return Ok(());
-        }
         let Some(LastSeen::StoppedAt(end)) = directory.note(LAST_SEEN) else { return Ok(()) };
         let Some((mut wal, tail)) = self.scan(0).await? else { return Ok(()) };
         let activity = tokio::task::spawn_blocking(move || wal.activity(end, tail.end)).await?;

@@ -20,6 +20,7 @@ use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
 use super::timeline::lsn;
 use super::wal::{Control, Tail, Wal};
+use super::write_monitor::overwritten;
 use crate::engine::replication::{Binding, CopyId, Guidance, Orders, Positions, WalEnd};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
@@ -110,9 +111,14 @@ impl Postgresql {
             directory.set_restoring(directory.requests_recovery())?;
         }
         let is_seed = orders.dataset.is_none() || directory.is_restoring();
-        if !is_seed && self.awaits_standbys(binding) {
+        let is_overwritten = overwritten(&directory.data).is_some();
+        if !is_seed && self.awaits_standbys(binding, is_overwritten) {
             self.set_activity(Some("comparing its WAL with that of the replicas".to_owned()));
             return Ok(SOON);
+        }
+        if !is_seed && is_overwritten && self.has_standby() {
+            self.detect_commits_since_stop().await?;
+            self.protect_outside_writes(orders, false)?;
         }
         let position = match self.standby.required.filter(|(of, _)| *of == binding) {
             _ if is_seed => 0,
@@ -123,10 +129,14 @@ impl Postgresql {
         Ok(self.offer(binding, position))
     }
 
-    fn awaits_standbys(&mut self, binding: Binding) -> bool {
+    fn awaits_standbys(&mut self, binding: Binding, is_overwritten: bool) -> bool {
         self.standby.candidate_since.take_if(|(of, _)| *of != binding);
         let (_, since) = *self.standby.candidate_since.get_or_insert((binding, boot_now()));
-        let is_incomplete = |it: Rc<Guidance>| it.token != Some(binding.token) || it.standby_wal.contains(&None);
+        let is_incomplete = |it: Rc<Guidance>| {
+            // A standby reports its WAL before its server runs.
+            let is_standby_starting = !it.standby_wal.is_empty() && !it.has_standby;
+            it.token != Some(binding.token) || it.standby_wal.contains(&None) || (is_overwritten && is_standby_starting)
+        };
         boot_now() < since + STANDBYS_WITHIN && self.guidance().is_some_and(is_incomplete)
     }
 

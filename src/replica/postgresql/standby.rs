@@ -113,7 +113,6 @@ impl Postgresql {
         if self.server.is_none() && orders.state.is_some() {
             self.defect = self.find_stopped_defect(orders).await?;
             self.detect_manual_promotion(orders).await?;
-            self.detect_commits_on_damaged_primary(orders).await?;
         }
         let (content, rebuilt) = self.inspect()?;
         if orders.state.is_none() {
