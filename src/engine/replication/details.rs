@@ -31,6 +31,9 @@ pub struct Guidance {
     pub(crate) database: PostgresqlResource,
     /// Another in-sync copy could take over now.
     pub(crate) has_standby: bool,
+    /// Another copy is in sync and has reported no defect. It may be starting, drained or unreachable.
+    #[serde(default)]
+    pub(crate) has_other_copy: bool,
     /// The physical slot that the primary keeps for this copy.
     pub(crate) slot: Option<String>,
     /// The target of the primary's link `pg_wal`.
@@ -198,6 +201,7 @@ impl<'s> Group<'s> {
             standby_wal: standbys.map(|it| it.wal_end.filter(|end| Some(end.token) == resuming)).collect(),
             database: self.database()?.clone(),
             has_standby: is_managed && self.in_sync().any(can_take_over),
+            has_other_copy: self.in_sync().any(|node| node != me && self.obstacle(node).is_none()),
             slot: self.copy(me).id.map(slot_name).filter(has_slot),
             wal_directory: primary.and_then(|primary| primary.wal_directory.clone()),
             copy: self.copy(me).id,

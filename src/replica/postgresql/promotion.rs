@@ -20,7 +20,7 @@ use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
 use super::timeline::lsn;
 use super::wal::{Control, Tail, Wal};
-use super::write_monitor::overwritten;
+use super::write_monitor::{OVERWRITTEN, overwritten};
 use crate::engine::replication::{Binding, CopyId, Guidance, Orders, Positions, WalEnd};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
@@ -29,6 +29,8 @@ use crate::replica::controller::{SOON, STEADY, log};
 const CONFIRMED: &str = "confirmed";
 /// How long a last primary waits for its running replicas to report their WAL.
 const STANDBYS_WITHIN: Duration = Duration::from_secs(10);
+/// While a damaged primary waits for a replica, each pass searches all its files.
+const RECHECK_EVERY: Duration = Duration::from_secs(1);
 /// A reader that conflicts with replay would delay the promotion, as would a slot worker that waits for the former primary.
 const END_READERS: &str = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_get_activity(NULL)
     WHERE backend_type IN ('client backend', 'slotsync worker') AND pid <> pg_backend_pid() AND pg_is_in_recovery()";
@@ -59,7 +61,7 @@ impl Postgresql {
 
     /// The position that replay must reach. Fails if confirmed WAL lies beyond an unreadable record.
     async fn required_position(&mut self, status: Option<&Status>) -> Result<u64> {
-        let is_last_resort = self.server.is_none() && !self.has_standby();
+        let is_last_resort = self.server.is_none() && !self.has_other_copy();
         if let Some(defect) = self.find_current_defect().await?.filter(|it| !(it.is_overwrite() && is_last_resort)) {
             bail!("the copy cannot be promoted: {defect}");
         }
@@ -111,12 +113,21 @@ impl Postgresql {
             directory.set_restoring(directory.requests_recovery())?;
         }
         let is_seed = orders.dataset.is_none() || directory.is_restoring();
-        let is_overwritten = overwritten(&directory.data).is_some();
-        if !is_seed && self.awaits_standbys(binding, is_overwritten) {
+        if !is_seed && self.awaits_standbys(binding) {
             self.set_activity(Some("comparing its WAL with that of the replicas".to_owned()));
             return Ok(SOON);
         }
-        if !is_seed && is_overwritten && self.has_standby() {
+        if let Some(file) = overwritten(&self.site.directory.data).filter(|_| !is_seed && self.has_other_copy()) {
+            self.standby.required = None;
+            // A start would replicate the damage to that copy.
+            if !self.has_standby() {
+                self.set_activity(Some(format!(
+                    "{} was overwritten; waiting for an in-sync replica to take over (to use this copy instead, delete \
+                     {OVERWRITTEN} in its data directory)",
+                    file.display()
+                )));
+                return Ok(RECHECK_EVERY);
+            }
             self.detect_commits_since_stop().await?;
             self.protect_outside_writes(orders, false)?;
         }
@@ -129,14 +140,14 @@ impl Postgresql {
         Ok(self.offer(binding, position))
     }
 
-    fn awaits_standbys(&mut self, binding: Binding, is_overwritten: bool) -> bool {
+    fn has_other_copy(&self) -> bool {
+        self.guidance().is_some_and(|guidance| guidance.has_standby || guidance.has_other_copy)
+    }
+
+    fn awaits_standbys(&mut self, binding: Binding) -> bool {
         self.standby.candidate_since.take_if(|(of, _)| *of != binding);
         let (_, since) = *self.standby.candidate_since.get_or_insert((binding, boot_now()));
-        let is_incomplete = |it: Rc<Guidance>| {
-            // A standby reports its WAL before its server runs.
-            let is_standby_starting = !it.standby_wal.is_empty() && !it.has_standby;
-            it.token != Some(binding.token) || it.standby_wal.contains(&None) || (is_overwritten && is_standby_starting)
-        };
+        let is_incomplete = |it: Rc<Guidance>| it.token != Some(binding.token) || it.standby_wal.contains(&None);
         boot_now() < since + STANDBYS_WITHIN && self.guidance().is_some_and(is_incomplete)
     }
 
