@@ -136,15 +136,13 @@ impl Postgresql {
             return Ok(());
         }
         let is_in_use = directory.is_in_use();
-        let Some((mut wal, tail)) = self.scan(0).await? else { return Ok(()) };
-        let floor = guidance.floor;
-        let activity = tokio::task::spawn_blocking(move || wal.activity(floor, tail.end)).await?;
+        let Some((activity, end)) = self.activity_since(guidance.floor).await? else { return Ok(()) };
         if activity.is_none_or(|activity| activity.has_commits_after_restart) {
             directory.set_outside_writes(true)
         } else if is_in_use {
             Ok(())
         } else {
-            self.note_last_seen(LastSeen::StoppedAt(tail.end));
+            self.note_last_seen(LastSeen::StoppedAt(end));
             directory.set_promoted_by_hand(true)
         }
     }
@@ -153,9 +151,14 @@ impl Postgresql {
     pub(super) async fn detect_commits_since_stop(&self) -> Result<()> {
         let directory = &self.site.directory;
         let Some(LastSeen::StoppedAt(end)) = directory.note(LAST_SEEN) else { return Ok(()) };
-        let Some((mut wal, tail)) = self.scan(0).await? else { return Ok(()) };
-        let activity = tokio::task::spawn_blocking(move || wal.activity(end, tail.end)).await?;
+        let Some((activity, _)) = self.activity_since(end).await? else { return Ok(()) };
         directory.set_outside_writes(activity.is_none_or(|activity| activity.has_commits))
+    }
+
+    /// A summary of the WAL from `start` on, if it is readable, and the end of the WAL. None if there is no WAL.
+    async fn activity_since(&self, start: u64) -> Result<Option<(Option<Activity>, u64)>> {
+        let Some((mut wal, tail)) = self.scan(0).await? else { return Ok(None) };
+        Ok(Some((tokio::task::spawn_blocking(move || wal.activity(start, tail.end)).await?, tail.end)))
     }
 
     /// Fails while the copy has outside writes, unless an operator has chosen to adopt or to replace it.

@@ -12,6 +12,8 @@ use super::wal_effects::{Block, Effect, Relation};
 const SLOTS_PER_RANGE: u32 = 4;
 /// So do ranges of blocks that grow by this factor, because a truncation removes the last pages.
 const RANGE_FACTOR: u32 = 16;
+/// For the last page that the baseline has found. No later change replaces it.
+const END_SLOT: u32 = u32::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,6 +56,8 @@ enum Basis {
     Unconfirmed,
     /// That LSN may be higher than on the primary.
     Observed,
+    /// The same for a page of the baseline, which also knows whether the page is empty.
+    Sampled,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,6 +96,10 @@ pub(super) struct LastChanges {
     /// In WAL order: the last change before the newest checkpoint, and the first and the last after it. A busy file's last change is
     /// too recent for every checkpoint.
     pending: BTreeMap<Slot, Vec<Change>>,
+    /// The files that wait for the baseline, and whether a page may have been emptied since the disk was written.
+    unsampled: BTreeMap<Segment, bool>,
+    /// This copy has written the records from this position on, so their images show its own pages.
+    pub own_wal_from: Option<u64>,
 }
 
 impl Layout {
@@ -105,6 +113,10 @@ impl Change {
     /// For the record that starts at `lsn`.
     pub(super) fn new(lsn: u64, xid: u32) -> Self {
         Self { lsn, xid, ..Self::default() }
+    }
+
+    pub(super) fn sample(block: u32, page_lsn: u64, is_empty: bool) -> Self {
+        Self { lsn: page_lsn - 1, block, basis: Basis::Sampled, may_be_empty: is_empty, ..Self::default() }
     }
 
     /// Returns whether the change is still worth tracking.
@@ -137,36 +149,41 @@ impl LastChanges {
         match effect {
             Effect::Deletion(block) if Some(block.relation) == layout.pg_database => self.begin_database_drop(),
             Effect::Change(block) | Effect::Deletion(block) | Effect::FirstRow(block) => {
-                self.check_previous_version(slot_of(block), block, matches!(effect, Effect::FirstRow(_)));
+                self.check_previous_version(slot_of(block), block, change.lsn, matches!(effect, Effect::FirstRow(_)));
                 self.push(slot_of(block), Change { block: block.number, ..change }, redo);
             }
-            Effect::IndexChange(block) => self.push(slot_of(block), unconfirmed(block.number), redo),
-            Effect::Hint(block) => self.check_previous_version(slot_of(block), block, false),
+            Effect::UnconfirmedChange(block) => self.push(slot_of(block), unconfirmed(block.number), redo),
+            Effect::Hint(block) => self.check_previous_version(slot_of(block), block, change.lsn, false),
             Effect::Pruning(block) => {
                 let slot = slot_of(block);
-                self.check_previous_version(slot, block, false);
+                self.check_previous_version(slot, block, change.lsn, false);
+                self.unsampled.entry(slot.0).and_modify(|is_pruned| *is_pruned = true);
                 for change in self.pending.get_mut(&slot).into_iter().flatten().chain(self.durable.get_mut(&slot)) {
                     change.may_be_empty |= change.block == block.number;
                 }
             }
             Effect::Truncation { relation, blocks } => {
-                self.truncate(relation, blocks);
+                self.truncate(relation, blocks, layout);
                 for block in blocks.saturating_sub(SLOTS_PER_RANGE)..blocks {
                     self.push(layout.slot(relation, block), unconfirmed(block), redo);
                 }
             }
-            Effect::TransactionEnd { is_commit, dropped } => {
+            Effect::TransactionEnd { committed, dropped } => {
                 for relation in dropped {
-                    self.truncate(relation, 0);
+                    self.truncate(relation, 0, layout);
                 }
-                if is_commit {
-                    self.push((Segment::Commits(change.xid / layout.commits_per_file), 0), change, redo);
+                if let Some(xid) = committed {
+                    let file = Segment::Commits(xid / layout.commits_per_file);
+                    // A status has no LSN, so a sample could not tell whether it is durable.
+                    self.unsampled.remove(&file);
+                    self.push((file, 0), Change { xid, ..change }, redo);
                 }
             }
             Effect::Database(oid) => {
-                let is_inside = |slot: &Slot| matches!(slot.0, Segment::Relation(it, _) if it.database == oid);
-                self.durable.retain(|slot, _| !is_inside(slot));
-                self.pending.retain(|slot, _| !is_inside(slot));
+                let is_inside = |file: Segment| matches!(file, Segment::Relation(it, _) if it.database == oid);
+                self.durable.retain(|slot, _| !is_inside(slot.0));
+                self.pending.retain(|slot, _| !is_inside(slot.0));
+                self.unsampled.retain(|file, _| !is_inside(*file));
             }
         }
     }
@@ -193,16 +210,20 @@ impl LastChanges {
     }
 
     /// Even a query can give an outdated page a new LSN, but its record shows the page that the server has found.
-    fn check_previous_version(&mut self, slot: Slot, block: Block, was_empty: bool) {
+    fn check_previous_version(&mut self, slot: Slot, block: Block, record: u64, was_empty: bool) {
         let Some(change) = self.durable.get_mut(&slot) else { return };
-        let was_older = block.previous_lsn.is_some_and(|lsn| (1..=change.lsn).contains(&lsn));
-        let has_lost_rows = was_empty && !change.may_be_empty;
-        if change.block == block.number && change.basis == Basis::Logged && (was_older || has_lost_rows) {
+        let is_comparable = change.basis == Basis::Logged || self.own_wal_from.is_some_and(|start| start <= record);
+        let was_older = is_comparable && block.previous_lsn.is_some_and(|lsn| (1..=change.lsn).contains(&lsn));
+        let has_lost_rows = was_empty && !change.may_be_empty && change.basis != Basis::Observed;
+        if change.block == block.number && (was_older || has_lost_rows) {
             change.loss = Some(Loss::OlderPage);
         }
     }
 
-    fn truncate(&mut self, relation: Relation, blocks: u32) {
+    fn truncate(&mut self, relation: Relation, blocks: u32, layout: Layout) {
+        // The disk may still have the removed pages, as on a delayed replica.
+        let files = layout.slot(relation, blocks).0..=Segment::Relation(relation, u32::MAX);
+        self.unsampled.extract_if(files, |_, _| true).for_each(drop);
         let slots = (Segment::Relation(relation, 0), 0)..=(Segment::Relation(relation, u32::MAX), u32::MAX);
         self.durable.extract_if(slots.clone(), |_, change| change.block >= blocks).for_each(drop);
         let emptied = self.pending.extract_if(slots, |_, pending| {
@@ -212,6 +233,32 @@ impl LastChanges {
         emptied.for_each(drop);
     }
 
+    /// Returns false if the file already has a durable change.
+    pub(super) fn request_sample(&mut self, file: Segment) -> bool {
+        !self.is_tracked(file) && self.unsampled.insert(file, false).is_none()
+    }
+
+    pub(super) fn needs_sample(&self, file: Segment) -> bool {
+        self.unsampled.contains_key(&file) && !self.is_tracked(file)
+    }
+
+    fn is_tracked(&self, file: Segment) -> bool {
+        self.durable.range((file, 0)..=(file, END_SLOT)).next().is_some()
+    }
+
+    /// Ends the request. The samples are ignored unless the file still needs them.
+    pub(super) fn add_samples(&mut self, file: Segment, newest: Option<Change>, last: Option<Change>, layout: Layout) {
+        let request = self.unsampled.remove(&file).filter(|_| !self.is_tracked(file));
+        let Some((is_pruned, mut newest)) = request.zip(newest) else { return };
+        newest.may_be_empty |= is_pruned;
+        let slot = match file {
+            Segment::Relation(relation, _) => layout.slot(relation, newest.block),
+            Segment::Commits(_) => (file, 0),
+        };
+        self.durable.insert(slot, newest);
+        self.durable.extend(last.filter(|last| last.block != newest.block).map(|last| ((file, END_SLOT), last)));
+    }
+
     pub(super) fn discard_pending(&mut self) {
         self.pending.clear();
     }
@@ -219,6 +266,7 @@ impl LastChanges {
     /// Some WAL is unreadable.
     pub(super) fn skip_gap(&mut self) {
         self.discard_pending();
+        self.unsampled.values_mut().for_each(|is_pruned| *is_pruned = true);
         for change in self.durable.values_mut() {
             change.precedes_gap = true;
             change.may_be_empty = true;
@@ -287,8 +335,8 @@ mod tests {
         let cases = [
             ("a truncation after the page", Effect::Truncation { relation: TABLE, blocks: 13 }, true),
             ("a truncation of the page", Effect::Truncation { relation: TABLE, blocks: 12 }, false),
-            ("a commit", Effect::TransactionEnd { is_commit: true, dropped: Vec::new() }, true),
-            ("a rollback of its creation", Effect::TransactionEnd { is_commit: false, dropped: vec![TABLE] }, false),
+            ("a commit", Effect::TransactionEnd { committed: Some(7), dropped: Vec::new() }, true),
+            ("a rollback of its creation", Effect::TransactionEnd { committed: None, dropped: vec![TABLE] }, false),
             ("the start of DROP DATABASE", Effect::Deletion(Block { relation: PG_DATABASE, ..BLOCK }), false),
             ("the end of DROP DATABASE", Effect::Database(5), false),
             ("another database", Effect::Database(6), true),
@@ -330,7 +378,7 @@ mod tests {
     #[test]
     fn an_unconfirmed_page_counts_with_the_durable_lsn_that_is_found() {
         for (first, then, expected) in [(5, 5, false), (5, 4, true), (60, 5, false)] {
-            for effect in [Effect::IndexChange(BLOCK), Effect::Truncation { relation: TABLE, blocks: 12 }] {
+            for effect in [Effect::UnconfirmedChange(BLOCK), Effect::Truncation { relation: TABLE, blocks: 12 }] {
                 let mut changes = after([effect]);
                 assert!(!is_reported(&mut changes, 15, page(first)));
                 assert_eq!(is_reported(&mut changes, 15, page(then)), expected, "{first}, then {then}");
@@ -354,6 +402,48 @@ mod tests {
                 changes.apply(effect, Change::new(20, 0), 15, LAYOUT);
             }
             assert_eq!(is_reported(&mut changes, 15, page(21)), expected, "{case}");
+        }
+    }
+
+    /// Samples `BLOCK` with the LSN 11, after the WAL has shown the effects.
+    fn sampled_after(effects: impl IntoIterator<Item = Effect>) -> LastChanges {
+        let file = Segment::Relation(TABLE, 1);
+        let mut changes = LastChanges::default();
+        assert!(changes.request_sample(file));
+        for effect in effects {
+            changes.apply(effect, Change::new(20, 0), 15, LAYOUT);
+        }
+        changes.add_samples(file, Some(Change::sample(BLOCK.number, 11, false)), None, LAYOUT);
+        changes
+    }
+
+    #[test]
+    fn a_file_that_replay_will_shorten_is_not_sampled() {
+        let cases = [
+            ("a truncation of the next file", Effect::Truncation { relation: TABLE, blocks: 20 }, true),
+            ("a truncation", Effect::Truncation { relation: TABLE, blocks: 12 }, false),
+            ("a drop", Effect::TransactionEnd { committed: Some(7), dropped: vec![TABLE] }, false),
+            ("DROP DATABASE", Effect::Database(5), false),
+        ];
+        for (case, effect, expected) in cases {
+            assert_eq!(is_reported(&mut sampled_after([effect]), 15, Lookup::Missing), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_record_reveals_an_outdated_sample() {
+        let image = || Effect::Hint(Block { previous_lsn: Some(10), ..BLOCK });
+        let cases = [
+            ("this copy's image", None, Some(30), image(), true),
+            ("the former primary's image", None, Some(31), image(), false),
+            ("the primary's image", None, None, image(), false),
+            ("an empty page", None, None, Effect::FirstRow(BLOCK), true),
+            ("a page that vacuum has emptied", Some(Effect::Pruning(BLOCK)), None, Effect::FirstRow(BLOCK), false),
+        ];
+        for (case, earlier, own_wal_from, effect, expected) in cases {
+            let mut changes = LastChanges { own_wal_from, ..sampled_after(earlier) };
+            changes.apply(effect, Change::new(30, 0), 15, LAYOUT);
+            assert_eq!(is_reported(&mut changes, 15, page(31)), expected, "{case}");
         }
     }
 

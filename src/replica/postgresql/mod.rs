@@ -1,7 +1,8 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `locations` and `own_files`; `wal`, `wal_effects` and `timeline` read the log.
-//! - Damage: `origin`, `relations`, `overwrites`, `write_monitor`, and `content_check` with `last_changes` find it; `damage` stores it.
+//! - Files: `installation`, `directory`, `locations`, `data_files` and `own_files`; `wal`, `wal_effects` and `timeline` read the log.
+//! - Damage: `origin`, `relations`, `overwrites`, `write_monitor`, and `content_check` with `last_changes` and `baseline` find it;
+//!   `damage` stores it.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild`, `seed`, `numbering`, `promotion` and `primary`; `slots` and `archive` serve
@@ -19,9 +20,11 @@
 
 mod access;
 mod archive;
+mod baseline;
 mod config;
 mod content_check;
 mod damage;
+mod data_files;
 mod directory;
 mod disk;
 mod divergence;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::config::PASSFILE;
-use super::content_check::{self, ReadWal};
+use super::content_check::{self, Scope};
 use super::directory::{Directory, digest};
 use super::locations::{self, Defect};
 use super::readiness::find_defect;
@@ -120,7 +120,7 @@ impl Postgresql {
         let version = self.site.version;
         let file = spawn_blocking(move || overwrites::find(&directory, version)).await??;
         if file.is_none() {
-            self.content_check.run(&self.site, ReadWal::IfNeeded).await?;
+            self.content_check.run(&self.site, Scope::Minimal).await?;
         }
         self.standby.next_search = Some(boot_now() + SEARCH_EVERY);
         Ok(file.map(|file| format!("{} was overwritten while the server was stopped", file.display())))

@@ -69,8 +69,8 @@ pub(super) enum Start {
 
 impl Postgresql {
     pub(super) async fn start_server(&mut self, orders: &Orders, start: Start) -> Result<()> {
-        // If this fails, as on a full disk, the server only keeps as much WAL as before.
-        let _ = self.set_stopped_setting(None);
+        // If this fails, as on a full disk, the server only keeps as much WAL as before, uncompressed.
+        let _ = self.set_stopped_settings(&[]);
         self.accept_configuration().await?;
         let upstream = orders.upstream.clone().filter(|_| start != Start::Isolated);
         // Later backups must not inherit the target of a completed restore.

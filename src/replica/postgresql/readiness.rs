@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::error::Elapsed;
 use tokio::time::sleep;
 
-use super::content_check::{ContentCheck, ReadWal};
+use super::content_check::{ContentCheck, Scope};
 use super::installation::Installation;
 use super::locations::{self, Defect};
 use super::sql::{Link, QUICK};
@@ -74,7 +74,7 @@ impl Postgresql {
         if let Some(monitor) = &self.write_monitor {
             monitor.flush().await;
         }
-        self.content_check.run(&self.site, ReadWal::IfNeeded).await?;
+        self.content_check.run(&self.site, Scope::Minimal).await?;
         find_defect(&self.site).await
     }
 
@@ -136,7 +136,7 @@ async fn round(
             let _ = relations::verify(&site, link).await;
         }
         // The next round repeats a failed check.
-        let _ = contents.run(&site, ReadWal::Always).await;
+        let _ = contents.run(&site, if link.is_some() { Scope::Baseline } else { Scope::Wal }).await;
         find_running_defect(&site).await
     };
     if find().await?.is_some() {

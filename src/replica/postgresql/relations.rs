@@ -184,10 +184,14 @@ fn list(data: &Path, version: u32, oldest_running_xid: u32) -> Inventory {
     inventory
 }
 
-/// The relation's file number, if the name is that of a main fork's segment, such as `16384` or `16384.1`.
 fn file_number(name: &str) -> Option<u32> {
+    parse_name(name).map(|(number, _)| number)
+}
+
+/// The relation's file number and the segment, if the name is that of a main fork, such as `16384` or `16384.1`.
+pub(super) fn parse_name(name: &str) -> Option<(u32, u32)> {
     let (file, segment) = name.split_once('.').unwrap_or((name, "0"));
-    segment.parse::<u32>().ok().and(file.parse().ok())
+    file.parse().ok().zip(segment.parse().ok())
 }
 
 /// The OIDs of the tablespace and the database that a directory belongs to.

@@ -94,23 +94,24 @@ impl Postgresql {
         Ok(true)
     }
 
-    /// A primary that is started by hand must keep its WAL, for the replicas and for the content check.
+    /// A primary that is started by hand must keep its WAL, for the replicas and for the content check, which reads only
+    /// uncompressed page images.
     pub(super) async fn retain_wal_while_stopped(&mut self) -> Result<()> {
         if self.guidance_for_copy().is_none() || !Control::read(&self.site.directory.data)?.state.is_primary() {
             return Ok(());
         }
         self.disk.check().await?;
-        self.set_stopped_setting(Some(&self.wal_retention().await?))
+        self.set_stopped_settings(&[&self.wal_retention().await?, "wal_compression=off"])
     }
 
     /// Keeps an operator's own line for the same setting.
-    pub(super) fn set_stopped_setting(&self, setting: Option<&str>) -> Result<()> {
+    pub(super) fn set_stopped_settings(&self, settings: &[&str]) -> Result<()> {
         let path = self.site.directory.data.join(AUTO_CONF);
         let old = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let lines = old.split_inclusive(|byte| *byte == b'\n');
         let mut new: Vec<u8> =
             lines.filter(|line| !line.ends_with(UNTIL_NEXT_START.as_bytes())).flatten().copied().collect();
-        if let Some(setting) = setting {
+        for setting in settings {
             let separator = if new.ends_with(b"\n") { "" } else { "\n" };
             new.extend([separator, setting, UNTIL_NEXT_START].concat().bytes());
         }

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::config::ROLE;
-use super::content_check::ReadWal;
+use super::content_check::Scope;
 use super::disk::SLOW;
 use super::divergence::LastSeen;
 use super::handover::{self, Receivers};
@@ -151,8 +151,8 @@ impl Postgresql {
         {
             log(&format!("changes to the files of the stopped copy cannot be detected: {error:#}"));
         }
-        // A server that is started by hand would recycle the WAL. The next start repeats a failed check.
-        let _ = timeout(SLOW, self.content_check.run(&self.site, ReadWal::IfNeeded)).await;
+        // Stores the changes that the shutdown checkpoint has made durable. The next start repeats a failed check.
+        let _ = timeout(SLOW, self.content_check.run(&self.site, Scope::Minimal)).await;
         // Last, so that the next call completes a cancelled one.
         self.server = None;
         Ok(())

@@ -6,9 +6,11 @@ use super::wal::{RM_XACT, RM_XLOG, Record, XACT_TYPE_MASK, field};
 
 /// Resource managers, and the types of their records.
 const XLOG_FPI_FOR_HINT: u8 = 0xa0;
+const XLOG_FPI: u8 = 0xb0;
 const XACT_COMMIT: u8 = 0x00;
+const XACT_COMMIT_PREPARED: u8 = 0x30;
 /// Commit and abort, also of a prepared transaction.
-const XACT_ENDS: [u8; 4] = [XACT_COMMIT, 0x20, 0x30, 0x40];
+const XACT_ENDS: [u8; 4] = [XACT_COMMIT, 0x20, XACT_COMMIT_PREPARED, 0x40];
 const XACT_HAS_INFO: u8 = 0x80;
 const RM_SMGR: u8 = 2;
 const SMGR_CREATE: u8 = 0x10;
@@ -42,6 +44,8 @@ const IMAGE_COMPRESSED: u8 = 0x1c;
 const XINFO_HAS_DATABASE: u32 = 1;
 const XINFO_HAS_SUBTRANSACTIONS: u32 = 2;
 const XINFO_HAS_RELATIONS: u32 = 4;
+const XINFO_HAS_STATISTICS: u32 = 0x100;
+const XINFO_HAS_INVALIDATIONS: u32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Relation {
@@ -66,8 +70,8 @@ pub(super) enum Effect {
     Deletion(Block),
     /// A change that adds the first row to an empty page.
     FirstRow(Block),
-    /// The page may keep its LSN.
-    IndexChange(Block),
+    /// The page may keep its LSN, or bypass the checkpoint.
+    UnconfirmedChange(Block),
     /// Hint bits or statistics.
     Hint(Block),
     /// The page may become empty.
@@ -77,16 +81,21 @@ pub(super) enum Effect {
         blocks: u32,
     },
     TransactionEnd {
-        is_commit: bool,
+        /// The transaction's id, unless it was rolled back.
+        committed: Option<u32>,
         dropped: Vec<Relation>,
     },
     /// The database with this OID was created, moved or dropped.
     Database(u32),
 }
 
+pub(super) fn numbers(pair: &[u8]) -> [u32; 2] {
+    [0, 4].map(|at| u32::from_ne_bytes(field(pair, at)))
+}
+
 /// The LSN at the start of a page.
 pub(super) fn page_lsn(page: &[u8]) -> u64 {
-    let [high, low] = [0, 4].map(|at| u64::from(u32::from_ne_bytes(field(page, at))));
+    let [high, low] = numbers(page).map(u64::from);
     high << 32 | low
 }
 
@@ -102,8 +111,10 @@ pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
         (RM_HEAP, _) | (RM_HEAP2, HEAP2_MULTI_INSERT) => block.map(Effect::Change),
         (RM_HEAP2, _) => block.map(Effect::Pruning),
         (RM_XLOG, _) if record.kind == XLOG_FPI_FOR_HINT => block.map(Effect::Hint),
+        // A new file, as from `VACUUM FULL`. It is durable only with its transaction.
+        (RM_XLOG, _) if record.kind == XLOG_FPI && record.xid != 0 => index_block.map(Effect::UnconfirmedChange),
         (RM_BTREE | RM_SEQUENCE, _) => index_block.map(Effect::Change),
-        (manager, _) if RM_OTHER_INDEXES.contains(&manager) => index_block.map(Effect::IndexChange),
+        (manager, _) if RM_OTHER_INDEXES.contains(&manager) => index_block.map(Effect::UnconfirmedChange),
         (RM_SMGR, SMGR_CREATE) => Some(Effect::Truncation { relation: data.relation()?, blocks: 0 }),
         (RM_SMGR, SMGR_TRUNCATE) => {
             let truncation = Effect::Truncation { blocks: data.u32()?, relation: data.relation()? };
@@ -111,8 +122,7 @@ pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
         }
         (RM_DBASE, _) => data.u32().map(Effect::Database),
         (RM_XACT, _) if XACT_ENDS.contains(&(record.kind & XACT_TYPE_MASK)) => {
-            let dropped = if record.kind & XACT_HAS_INFO == 0 { Vec::new() } else { dropped_relations(data)? };
-            Some(Effect::TransactionEnd { is_commit: record.kind & XACT_TYPE_MASK == XACT_COMMIT, dropped })
+            transaction_end(record.kind, record.xid, data, version)
         }
         _ => None,
     }
@@ -161,18 +171,27 @@ fn split(body: &[u8], version: u32) -> Option<(Option<Block>, Reader<'_>)> {
     Some((block, reader))
 }
 
-fn dropped_relations(mut data: Reader) -> Option<Vec<Relation>> {
+fn transaction_end(kind: u8, xid: u32, mut data: Reader, version: u32) -> Option<Effect> {
     let _time = data.take::<8>()?;
-    let parts = data.u32()?;
+    let parts = if kind & XACT_HAS_INFO == 0 { 0 } else { data.u32()? };
     if parts & XINFO_HAS_DATABASE != 0 {
         data.skip(8)?;
     }
-    if parts & XINFO_HAS_SUBTRANSACTIONS != 0 {
-        let count = data.u32()?;
-        data.skip(4 * count as usize)?;
-    }
-    let count = if parts & XINFO_HAS_RELATIONS == 0 { 0 } else { data.u32()? };
-    (0..count).map(|_| data.relation()).collect()
+    let mut array = |part: u32, item_bytes: usize| {
+        let count = if parts & part == 0 { 0 } else { data.u32()? };
+        Some(data.0.split_off(..count as usize * item_bytes)?.chunks(item_bytes))
+    };
+    let _subtransactions = array(XINFO_HAS_SUBTRANSACTIONS, 4)?;
+    let dropped = array(XINFO_HAS_RELATIONS, 12)?.filter_map(|item| Reader(item).relation()).collect();
+    let committed = match kind & XACT_TYPE_MASK {
+        XACT_COMMIT => Some(xid),
+        // The id follows these arrays, because the record's header has none.
+        XACT_COMMIT_PREPARED => array(XINFO_HAS_STATISTICS, if version < 18 { 12 } else { 16 })
+            .and(array(XINFO_HAS_INVALIDATIONS, 16))
+            .and(data.u32()),
+        _ => None,
+    };
+    Some(Effect::TransactionEnd { committed, dropped })
 }
 
 struct Reader<'a>(&'a [u8]);
@@ -200,5 +219,24 @@ impl Reader<'_> {
 
     fn relation(&mut self) -> Option<Relation> {
         Some(Relation { tablespace: self.u32()?, database: self.u32()?, number: self.u32()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The records of a prepared `DROP SEQUENCE`, without their time and all but one invalidation.
+    #[test]
+    fn a_prepared_commit_names_its_transaction() {
+        let start = [0, 0, 0x15d, 5, 1663, 1, 1663, 5, 16384];
+        let end = [1, 0xfe, 5, 16384, 0, 725];
+        for (version, statistics) in [(15, &[1, 2, 5, 16384][..]), (18, &[1, 2, 5, 16384, 0])] {
+            let bytes: Vec<u8> = [&start, statistics, &end].concat().into_iter().flat_map(u32::to_ne_bytes).collect();
+            let effect = transaction_end(XACT_COMMIT_PREPARED | XACT_HAS_INFO, 0, Reader(&bytes), version);
+            let Some(Effect::TransactionEnd { committed, dropped }) = effect else { panic!("version {version}") };
+            assert_eq!(committed, Some(725));
+            assert_eq!(dropped, [Relation { tablespace: 1663, database: 5, number: 16384 }]);
+        }
     }
 }

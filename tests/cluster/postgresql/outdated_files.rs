@@ -42,10 +42,21 @@ fn the_server_may_remove_pages(pair: &Pair) {
 
 fn a_write_from_the_servers_namespace_is_detected(pair: &Pair) {
     let file = table_with_backup(pair, "live");
-    let clones = pair.clones("n2");
-    pair.bench.ctl("n2", &["exec", "testpkg1", "--", "cp", "/run/database/backup", &format!("/run/database/{file}")]);
-    pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
-    pair.is_whole_with("n1");
+    let overwrite = || {
+        let clones = pair.clones("n2");
+        pair.bench
+            .ctl("n2", &["exec", "testpkg1", "--", "cp", "/run/database/backup", &format!("/run/database/{file}")]);
+        pair.bench.until("n2 is cloned", || pair.clones("n2") > clones);
+        pair.is_whole_with("n1");
+    };
+    overwrite();
+    // The clone's WAL does not mention the file.
+    let (_, number) = file.rsplit_once('/').unwrap();
+    let note = Database::directory(pair.bench.lab.place("n2")).with_file_name("main.pkgctl/last-changes");
+    let entry = format!("\"number\":{number}}}");
+    pair.bench
+        .until("the baseline covers the file", || fs::read_to_string(&note).is_ok_and(|note| note.contains(&entry)));
+    overwrite();
 }
 
 fn a_write_at_the_moment_of_a_crash_is_detected(pair: &Pair) {
@@ -80,11 +91,16 @@ fn commits_on_an_outdated_primary_need_a_decision(pair: &Pair) {
 }
 
 fn a_manual_start_does_not_hide_a_write(pair: &Pair) {
+    pair.sql("n1", "ALTER SYSTEM SET wal_compression = on").unwrap();
     // The query sets hint bits, which gives the page a new LSN.
     restore_and_run_by_hand(pair, "manual", "TABLE manual");
-    expect(pair.ctl("run testpkg1"), 0, "runs on n2");
+    // A start without the replica would make it stale, and later replicate the damage to it.
+    pair.bench.lab.power_off("n2").unwrap();
+    assert_eq!(pair.ctl("run testpkg1 --no-wait").0, 0);
+    pair.until_reported("n1", "activity", "delete pgsql_tmp.overwritten in its data directory");
+    pair.bench.lab.power_on("n2").unwrap();
     pair.is_whole_with("n2");
-    pair.shell("n1", "! grep wal_keep_size main/postgresql.auto.conf");
+    pair.shell("n1", "grep wal_compression main/postgresql.auto.conf && ! grep -e wal_keep_size -e compression=off main/postgresql.auto.conf");
 }
 
 #[lab]
