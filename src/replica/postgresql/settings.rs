@@ -25,8 +25,10 @@ pub(super) type Settings = BTreeMap<String, String>;
 pub(super) const AUTO_CONF: &str = "postgresql.auto.conf";
 /// In the work directory: the last configuration of the package that passed its trial.
 const NOTE: &str = "configuration";
-/// Ends the line that applies only to a server that is started by hand.
+/// Ends each line that applies only to a server that is started by hand.
 const UNTIL_NEXT_START: &str = " # pkgctl removes this line at its next start\n";
+/// `ALTER SYSTEM` removes comments but keeps the order, so this setting also encloses those lines.
+const DELIMITER: &str = "pkgctl.until_next_start";
 const TRIAL_RETRY: Duration = Duration::from_secs(30);
 
 /// A configuration that failed its trial.
@@ -108,14 +110,7 @@ impl Postgresql {
     pub(super) fn set_stopped_settings(&self, settings: &[&str]) -> Result<()> {
         let path = self.site.directory.data.join(AUTO_CONF);
         let old = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let lines = old.split_inclusive(|byte| *byte == b'\n');
-        let mut new: Vec<u8> =
-            lines.filter(|line| !line.ends_with(UNTIL_NEXT_START.as_bytes())).flatten().copied().collect();
-        for setting in settings {
-            let separator = if new.ends_with(b"\n") { "" } else { "\n" };
-            new.extend([separator, setting, UNTIL_NEXT_START].concat().bytes());
-        }
-        replace(&path, new)
+        replace(&path, with_stopped_settings(&old, settings))
     }
 
     /// Returns whether the file has changed.
@@ -171,6 +166,22 @@ pub(super) fn with_settings(old: &[u8], settings: &Settings, is_obsolete: impl F
     let ours: String = settings.iter().map(|(name, value)| [name, " = ", &literal(value), "\n"].concat()).collect();
     lines.push(ours.as_bytes());
     lines.join(&b'\n')
+}
+
+fn with_stopped_settings(old: &[u8], settings: &[&str]) -> Vec<u8> {
+    let mut lines: Vec<&[u8]> = old.split_inclusive(|byte| *byte == b'\n').collect();
+    lines.retain(|line| !line.ends_with(UNTIL_NEXT_START.as_bytes()));
+    let is_delimiter = |line: &&[u8]| setting(line).is_some_and(|(name, _)| name == DELIMITER);
+    if let Some((first, last)) = lines.iter().position(is_delimiter).zip(lines.iter().rposition(is_delimiter)) {
+        lines.drain(first..=last);
+    }
+    let mut new = lines.concat();
+    if !settings.is_empty() {
+        let separator = if new.ends_with(b"\n") { "" } else { "\n" };
+        let [begin, end] = ["begin", "end"].map(|value| format!("{DELIMITER}={value}{UNTIL_NEXT_START}"));
+        new.extend([separator, &begin, &settings.join(UNTIL_NEXT_START), UNTIL_NEXT_START, &end].concat().bytes());
+    }
+    new
 }
 
 #[cfg(test)]
