@@ -60,9 +60,14 @@ pub(crate) fn start_outage(state: &State, entry: &PackageEntry) -> Option<String
     Some(format!("{} cannot start the package: {why}", state.name_of(owner)))
 }
 
-/// Why the dependents of a package could not start again after it has restarted on its owner.
+/// Why a package or its dependents could not start again after a restart on its owner.
 pub(crate) fn restart_outage(state: &State, barred: &Barred, entry: &PackageEntry) -> Option<String> {
     let owner = entry.owner.as_ref()?.node;
+    if Group::of(state, entry).is_some_and(|group| group.would_stay_stopped(owner)) {
+        return Some(
+            "its primary has an overwritten file, and would not start again (see `pkgctl replica status`)".to_owned(),
+        );
+    }
     let preflight = Preflight { state, barred, backoff_at: None };
     let obstacle = preflight.check_dependents(entry, owner, Occupancy::of(state), None).err()?;
     Some(format!("it {obstacle}"))

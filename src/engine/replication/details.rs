@@ -88,6 +88,9 @@ pub struct Details {
     /// The copy is kept stopped, because a server that pkgctl did not start has committed to it (R16).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_outside_writes: bool,
+    /// The server runs with an overwritten file.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_overwritten: bool,
     /// Former data directories with commits that the primary lacks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept: Vec<String>,
@@ -111,7 +114,14 @@ impl Details {
         if level >= Level::FIFTH {
             return self;
         }
-        Self { timeline: None, has_outside_writes: false, kept: Vec::new(), shortfalls: Vec::new(), ..self }
+        Self {
+            timeline: None,
+            has_outside_writes: false,
+            is_overwritten: false,
+            kept: Vec::new(),
+            shortfalls: Vec::new(),
+            ..self
+        }
     }
 }
 
@@ -201,7 +211,7 @@ impl<'s> Group<'s> {
             standby_wal: standbys.map(|it| it.wal_end.filter(|end| Some(end.token) == resuming)).collect(),
             database: self.database()?.clone(),
             has_standby: is_managed && self.in_sync().any(can_take_over),
-            has_other_copy: self.in_sync().any(|node| node != me && self.obstacle(node).is_none()),
+            has_other_copy: self.has_other_copy(me),
             slot: self.copy(me).id.map(slot_name).filter(has_slot),
             wal_directory: primary.and_then(|primary| primary.wal_directory.clone()),
             copy: self.copy(me).id,
@@ -210,6 +220,15 @@ impl<'s> Group<'s> {
             timeline: self.history().timeline,
             is_timeline_abandoned: self.history().is_timeline_abandoned,
         })
+    }
+
+    fn has_other_copy(self, me: NodeId) -> bool {
+        self.in_sync().any(|node| node != me && self.obstacle(node).is_none())
+    }
+
+    /// Whether the primary on this node would wait for a replica instead of starting again.
+    pub(crate) fn would_stay_stopped(self, node: NodeId) -> bool {
+        self.details(node).is_some_and(|details| details.is_overwritten) && self.has_other_copy(node)
     }
 
     fn shortfalls(self, node: NodeId) -> &'s [Shortfall] {
@@ -262,6 +281,10 @@ impl<'s> Group<'s> {
             let what = format!("{directory} has commits that the primary lacks");
             Warning::new(false, what, "start a server on that directory to recover them, and then delete it")
         }));
+        if self.reported_role(node) == Role::Primary && self.would_stay_stopped(node) {
+            let what = "the primary has an overwritten file, and would not start again after a stop or a reboot";
+            warnings.push(Warning::new(true, what, "end the drain or the maintenance, so that a replica takes over"));
+        }
         let is_comparable = |primary: &&Details| !primary.fingerprints.is_empty() && !own.fingerprints.is_empty();
         let Some(primary) = self.primary_details().filter(is_comparable).filter(|_| !self.is_follower(node)) else {
             return warnings;

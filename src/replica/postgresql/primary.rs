@@ -131,7 +131,7 @@ impl Postgresql {
         if let Some(defect) = self.readiness.defect() {
             ensure!(
                 !defect.is_overwrite(),
-                "{defect}, and no in-sync copy can take over now; check or restore the data, then delete {OVERWRITTEN} in the data directory"
+                "{defect}, and no in-sync copy can take over now; check or restore the data, then delete {OVERWRITTEN} in the data directory, and run `pkgctl replica rebuild` for each replica"
             );
             bail!(
                 "{defect}, and no in-sync copy can take over; mount its disk again, drop or rebuild the affected relation, or restore a backup"

@@ -20,7 +20,7 @@ use super::sql::QUICK;
 use super::standby::{STUCK_AFTER, Status};
 use super::timeline::lsn;
 use super::wal::{Control, Tail, Wal};
-use super::write_monitor::{OVERWRITTEN, overwritten};
+use super::write_monitor::overwritten;
 use crate::engine::replication::{Binding, CopyId, Guidance, Orders, Positions, WalEnd};
 use crate::host::clock::boot_now;
 use crate::replica::controller::{SOON, STEADY, log};
@@ -122,8 +122,8 @@ impl Postgresql {
             // A start would replicate the damage to that copy.
             if !self.has_standby() {
                 self.set_activity(Some(format!(
-                    "{} was overwritten; waiting for an in-sync replica to take over (to use this copy instead, delete \
-                     {OVERWRITTEN} in its data directory)",
+                    "{} was overwritten; waiting for an in-sync replica; start or undrain its node, or halt the package and keep \
+                     this data with `pkgctl replica seed --accept-loss`",
                     file.display()
                 )));
                 return Ok(RECHECK_EVERY);

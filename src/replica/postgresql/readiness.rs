@@ -105,7 +105,9 @@ impl Postgresql {
         let refused = readiness.last.databases.iter().filter_map(|(database, connection)| {
             Some(Shortfall::Connection { database: database.clone(), error: connection.error.clone()? })
         });
-        self.shared.details.borrow_mut().shortfalls = full.chain(refused).take(SHORTFALLS_MAX).collect();
+        let mut details = self.shared.details.borrow_mut();
+        details.is_overwritten = readiness.defect().is_some_and(Defect::is_overwrite);
+        details.shortfalls = full.chain(refused).take(SHORTFALLS_MAX).collect();
     }
 }
 

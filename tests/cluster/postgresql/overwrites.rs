@@ -8,6 +8,7 @@ use pkgctl::lab::{Database, Moment};
 use super::readiness::{a_damaged_replica_is_not_promoted, listed_file};
 use super::restores::{assert_stays_intact, is_cloned_first};
 use super::{NODES, Pair, copy, until_copy};
+use crate::updates::expect;
 
 /// Creates a table with two rows. Both nodes get a `backup` of its file with one. Returns the file's path.
 pub(super) fn table_with_backup(pair: &Pair, table: &str) -> String {
@@ -46,7 +47,11 @@ fn a_crashed_replica_is_cloned(pair: &Pair, restore: &str) {
 
 fn a_running_primary_fails_over(pair: &Pair, file: &str) {
     let clones = pair.clones("n1");
+    expect(pair.ctl("node drain n2"), 0, "n2");
     pair.shell("n1", &format!("cp backup {file}"));
+    pair.until_reported("n1", "warnings", "would not start again");
+    expect(pair.ctl("restart testpkg1"), 4, "would not start again");
+    expect(pair.ctl("node undrain n2"), 0, "n2");
     pair.is_whole_with("n2");
     assert_eq!(pair.clones("n1"), clones + 1);
     for node in &NODES[..2] {
