@@ -1,13 +1,14 @@
-//! Finds the last change of each file that the available WAL does not mention, by reading the file once.
+//! Finds the newest and the last page of the files that are older than the available WAL, by reading each once.
 
 use std::cmp::Reverse;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::data_files::Files;
 use super::last_changes::{Change, LastChanges, Segment};
+use super::pages::Files;
 use super::wal::field;
 use super::wal_effects::page_lsn;
+use crate::host::clock::boot_now;
 
 /// Limits both the load on the disk and the delay of a promotion.
 const TIME_PER_CALL: Duration = Duration::from_millis(250);
@@ -29,26 +30,38 @@ struct Scan {
 }
 
 impl Baseline {
-    /// Must precede the first read of the WAL, which excludes the files that are being created or dropped.
+    /// Must precede the first read of the WAL.
     pub(super) fn plan(files: &Files, changes: &mut LastChanges) -> Self {
-        let mut listed = files.list();
-        listed.retain(|file| changes.request_sample(*file));
-        listed.sort_by_cached_key(|file| Reverse(files.size(*file).ok()));
-        Self(listed.into_iter().map(|file| Scan { file, next_block: 0, newest: None, last: None }).collect())
+        let listed = files.list();
+        changes.request_samples(&listed);
+        let mut baseline = Self(Vec::new());
+        baseline.enqueue(files, listed);
+        baseline
+    }
+
+    fn enqueue(&mut self, files: &Files, mut listed: Vec<Segment>) {
+        listed.sort_by_cached_key(|file| Reverse(files.blocks(*file).ok()));
+        self.0.extend(listed.into_iter().map(|file| Scan { file, next_block: 0, newest: None, last: None }));
     }
 
     /// Returns whether it has added a sample. The copy must be consistent, and its WAL must have been applied to `changes`.
     pub(super) fn advance(&mut self, files: &Files, changes: &mut LastChanges, redo: u64) -> bool {
-        let deadline = Instant::now() + TIME_PER_CALL;
-        let known = changes.durable.len();
-        while let Some(scan) = self.0.last_mut().filter(|_| Instant::now() < deadline) {
+        let deadline = boot_now() + TIME_PER_CALL;
+        self.enqueue(files, changes.request_copied(redo, || files.list()));
+        let mut is_added = false;
+        while let Some(scan) = self.0.last_mut().filter(|_| boot_now() < deadline) {
+            // The WAL has shown a recent page, so only the end is of interest.
+            if changes.is_tracked(scan.file) {
+                let end = files.blocks(scan.file).unwrap_or_default();
+                scan.next_block = scan.next_block.max(end.saturating_sub(BLOCKS_PER_READ));
+            }
             // The pages before a read error are still valid samples.
             if !changes.needs_sample(scan.file) || !scan.read_more(files, redo).unwrap_or(false) {
-                changes.add_samples(scan.file, scan.newest, scan.last, files.layout);
+                is_added |= changes.add_samples(scan.file, scan.newest, scan.last, files.layout);
                 self.0.pop();
             }
         }
-        changes.durable.len() > known
+        is_added
     }
 }
 

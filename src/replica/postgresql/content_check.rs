@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
 use super::baseline::Baseline;
-use super::data_files::Files;
 use super::directory::{CONTROL, Directory};
 use super::installation::Installation;
 use super::last_changes::{Change, LastChanges, Slot};
+use super::pages::Files;
 use super::wal::{Control, Wal};
 use super::{locations, wal_effects, write_monitor};
 use crate::engine::replication::CopyId;

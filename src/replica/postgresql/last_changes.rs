@@ -2,7 +2,7 @@
 //!
 //! A checkpoint makes all earlier changes durable. PostgreSQL then never removes one, except by a truncation or a drop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use super::wal_effects::{Block, Effect, Relation};
 const SLOTS_PER_RANGE: u32 = 4;
 /// So do ranges of blocks that grow by this factor, because a truncation removes the last pages.
 const RANGE_FACTOR: u32 = 16;
-/// For the last page that the baseline has found. No later change replaces it.
+/// For the last known page of a file, which an interrupted copy lacks. Only a later page replaces it.
 const END_SLOT: u32 = u32::MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,8 +96,11 @@ pub(super) struct LastChanges {
     /// In WAL order: the last change before the newest checkpoint, and the first and the last after it. A busy file's last change is
     /// too recent for every checkpoint.
     pending: BTreeMap<Slot, Vec<Change>>,
-    /// The files that wait for the baseline, and whether a page may have been emptied since the disk was written.
+    /// The files that wait for the baseline, and whether a page may have been emptied, or truncated in unreadable WAL.
     unsampled: BTreeMap<Segment, bool>,
+    /// By OID, the databases whose files may have been copied without WAL: the position of that record, and the relations that were
+    /// created, truncated or dropped since.
+    copied: BTreeMap<u32, (u64, BTreeSet<Relation>)>,
     /// This copy has written the records from this position on, so their images show its own pages.
     pub own_wal_from: Option<u64>,
 }
@@ -106,6 +109,12 @@ impl Layout {
     fn slot(self, relation: Relation, block: u32) -> Slot {
         let range = block.checked_ilog(RANGE_FACTOR).unwrap_or_default();
         (Segment::Relation(relation, block / self.blocks_per_file), range * SLOTS_PER_RANGE + block % SLOTS_PER_RANGE)
+    }
+
+    /// A short file has a slot for every page.
+    fn end_slot(self, relation: Relation, block: u32) -> Slot {
+        let (file, slot) = self.slot(relation, block);
+        (file, if block < SLOTS_PER_RANGE { slot } else { END_SLOT })
     }
 }
 
@@ -150,14 +159,14 @@ impl LastChanges {
             Effect::Deletion(block) if Some(block.relation) == layout.pg_database => self.begin_database_drop(),
             Effect::Change(block) | Effect::Deletion(block) | Effect::FirstRow(block) => {
                 self.check_previous_version(slot_of(block), block, change.lsn, matches!(effect, Effect::FirstRow(_)));
-                self.push(slot_of(block), Change { block: block.number, ..change }, redo);
+                self.push_page(block.relation, Change { block: block.number, ..change }, redo, layout);
             }
-            Effect::UnconfirmedChange(block) => self.push(slot_of(block), unconfirmed(block.number), redo),
+            Effect::UnconfirmedChange(block) => self.push_page(block.relation, unconfirmed(block.number), redo, layout),
             Effect::Hint(block) => self.check_previous_version(slot_of(block), block, change.lsn, false),
             Effect::Pruning(block) => {
                 let slot = slot_of(block);
                 self.check_previous_version(slot, block, change.lsn, false);
-                self.unsampled.entry(slot.0).and_modify(|is_pruned| *is_pruned = true);
+                self.unsampled.entry(slot.0).and_modify(|is_uncertain| *is_uncertain = true);
                 for change in self.pending.get_mut(&slot).into_iter().flatten().chain(self.durable.get_mut(&slot)) {
                     change.may_be_empty |= change.block == block.number;
                 }
@@ -165,7 +174,7 @@ impl LastChanges {
             Effect::Truncation { relation, blocks } => {
                 self.truncate(relation, blocks, layout);
                 for block in blocks.saturating_sub(SLOTS_PER_RANGE)..blocks {
-                    self.push(layout.slot(relation, block), unconfirmed(block), redo);
+                    self.push_page(relation, unconfirmed(block), redo, layout);
                 }
             }
             Effect::TransactionEnd { committed, dropped } => {
@@ -184,7 +193,18 @@ impl LastChanges {
                 self.durable.retain(|slot, _| !is_inside(slot.0));
                 self.pending.retain(|slot, _| !is_inside(slot.0));
                 self.unsampled.retain(|file, _| !is_inside(*file));
+                self.copied.insert(oid, (change.lsn, BTreeSet::new()));
             }
+        }
+    }
+
+    fn push_page(&mut self, relation: Relation, change: Change, redo: u64, layout: Layout) {
+        let slot = layout.slot(relation, change.block);
+        self.push(slot, change, redo);
+        let end = layout.end_slot(relation, change.block);
+        let mut known = self.pending.get(&end).into_iter().flatten().chain(self.durable.get(&end));
+        if end != slot && known.all(|known| known.block <= change.block) {
+            self.push(end, change, redo);
         }
     }
 
@@ -224,6 +244,7 @@ impl LastChanges {
         // The disk may still have the removed pages, as on a delayed replica.
         let files = layout.slot(relation, blocks).0..=Segment::Relation(relation, u32::MAX);
         self.unsampled.extract_if(files, |_, _| true).for_each(drop);
+        self.copied.entry(relation.database).and_modify(|(_, excluded)| _ = excluded.insert(relation));
         let slots = (Segment::Relation(relation, 0), 0)..=(Segment::Relation(relation, u32::MAX), u32::MAX);
         self.durable.extract_if(slots.clone(), |_, change| change.block >= blocks).for_each(drop);
         let emptied = self.pending.extract_if(slots, |_, pending| {
@@ -233,30 +254,55 @@ impl LastChanges {
         emptied.for_each(drop);
     }
 
-    /// Returns false if the file already has a durable change.
-    pub(super) fn request_sample(&mut self, file: Segment) -> bool {
-        !self.is_tracked(file) && self.unsampled.insert(file, false).is_none()
+    /// Must precede the first record, so that the WAL excludes the files that are being created or dropped.
+    pub(super) fn request_samples(&mut self, files: &[Segment]) {
+        self.unsampled.extend(files.iter().map(|file| (*file, false)));
+    }
+
+    /// Requests samples of the databases that were copied before `redo`, and returns their files.
+    pub(super) fn request_copied(&mut self, redo: u64, list: impl FnOnce() -> Vec<Segment>) -> Vec<Segment> {
+        let due: BTreeMap<_, _> = self.copied.extract_if(.., |_, (lsn, _)| *lsn < redo).collect();
+        let is_copied = |it: &Relation| due.get(&it.database).is_some_and(|(_, excluded)| !excluded.contains(it));
+        let mut files = if due.is_empty() { Vec::new() } else { list() };
+        files.retain(|file| matches!(file, Segment::Relation(relation, _) if is_copied(relation)));
+        self.unsampled.extend(files.iter().map(|file| (*file, true)));
+        files
     }
 
     pub(super) fn needs_sample(&self, file: Segment) -> bool {
-        self.unsampled.contains_key(&file) && !self.is_tracked(file)
+        self.unsampled.contains_key(&file)
     }
 
-    fn is_tracked(&self, file: Segment) -> bool {
+    pub(super) fn is_tracked(&self, file: Segment) -> bool {
         self.durable.range((file, 0)..=(file, END_SLOT)).next().is_some()
     }
 
-    /// Ends the request. The samples are ignored unless the file still needs them.
-    pub(super) fn add_samples(&mut self, file: Segment, newest: Option<Change>, last: Option<Change>, layout: Layout) {
-        let request = self.unsampled.remove(&file).filter(|_| !self.is_tracked(file));
-        let Some((is_pruned, mut newest)) = request.zip(newest) else { return };
-        newest.may_be_empty |= is_pruned;
-        let slot = match file {
-            Segment::Relation(relation, _) => layout.slot(relation, newest.block),
-            Segment::Commits(_) => (file, 0),
+    /// Ends the request, and returns whether a sample was still of use.
+    pub(super) fn add_samples(
+        &mut self,
+        file: Segment,
+        newest: Option<Change>,
+        last: Option<Change>,
+        layout: Layout,
+    ) -> bool {
+        let Some(is_uncertain) = self.unsampled.remove(&file) else { return false };
+        let newest = newest.filter(|_| !self.is_tracked(file));
+        let samples = match file {
+            Segment::Commits(_) => [newest.map(|commit| ((file, 0), commit)), None],
+            Segment::Relation(relation, _) => [
+                newest.map(|page| (layout.slot(relation, page.block), page)),
+                last.map(|page| (layout.end_slot(relation, page.block), page)),
+            ],
         };
-        self.durable.insert(slot, newest);
-        self.durable.extend(last.filter(|last| last.block != newest.block).map(|last| ((file, END_SLOT), last)));
+        let mut is_added = false;
+        for (slot, sample) in samples.into_iter().flatten() {
+            if self.durable.get(&slot).is_none_or(|known| known.block < sample.block) {
+                let may_be_empty = sample.may_be_empty || is_uncertain;
+                self.durable.insert(slot, Change { may_be_empty, precedes_gap: is_uncertain, ..sample });
+                is_added = true;
+            }
+        }
+        is_added
     }
 
     pub(super) fn discard_pending(&mut self) {
@@ -266,7 +312,7 @@ impl LastChanges {
     /// Some WAL is unreadable.
     pub(super) fn skip_gap(&mut self) {
         self.discard_pending();
-        self.unsampled.values_mut().for_each(|is_pruned| *is_pruned = true);
+        self.unsampled.values_mut().for_each(|is_uncertain| *is_uncertain = true);
         for change in self.durable.values_mut() {
             change.precedes_gap = true;
             change.may_be_empty = true;
@@ -280,7 +326,9 @@ impl LastChanges {
         self.pending.retain(|slot, pending| {
             let due = pending.partition_point(|change| change.lsn < redo);
             if let Some(mut change) = pending.drain(..due).next_back()
-                && self.durable.get(slot).is_none_or(|earlier| earlier.loss.is_none())
+                && self.durable.get(slot).is_none_or(|earlier| {
+                    earlier.loss.is_none() && (slot.1 != END_SLOT || earlier.block <= change.block)
+                })
                 && change.update(look_up(slot.0, &change), redo)
             {
                 self.durable.insert(*slot, change);
@@ -351,7 +399,7 @@ mod tests {
     #[test]
     fn a_busy_file_is_checked_in_bounded_memory() {
         let mut changes = after((0..100).map(|_| Effect::Change(BLOCK)));
-        assert_eq!(changes.pending.values().flatten().count(), 2);
+        assert_eq!(changes.pending.values().flatten().count(), 4, "two in the page's slot, and two for the end");
         assert!(is_reported(&mut changes, 500, page(5)));
         assert!(is_reported(&mut changes, 2000, page(1500)), "a later change hides the loss");
         changes.forget_lost();
@@ -409,7 +457,7 @@ mod tests {
     fn sampled_after(effects: impl IntoIterator<Item = Effect>) -> LastChanges {
         let file = Segment::Relation(TABLE, 1);
         let mut changes = LastChanges::default();
-        assert!(changes.request_sample(file));
+        changes.request_samples(&[file]);
         for effect in effects {
             changes.apply(effect, Change::new(20, 0), 15, LAYOUT);
         }
@@ -427,6 +475,29 @@ mod tests {
         ];
         for (case, effect, expected) in cases {
             assert_eq!(is_reported(&mut sampled_after([effect]), 15, Lookup::Missing), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_change_of_an_earlier_page_does_not_hide_a_shortened_file() {
+        let file = Segment::Relation(TABLE, 1);
+        let change = |number| Effect::Change(Block { number, ..BLOCK });
+        let mut sampled = after([change(10)]);
+        sampled.request_samples(&[file]);
+        assert!(sampled.add_samples(file, None, Some(Change::sample(14, 5, false)), LAYOUT));
+        for mut changes in [sampled, after([change(14), change(10)])] {
+            assert!(!is_reported(&mut changes, 50, page(21)));
+            assert!(changes.verify(50, |_, change| if change.block == 14 { Lookup::Missing } else { page(21) }));
+        }
+    }
+
+    #[test]
+    fn a_copied_database_is_sampled_after_a_checkpoint() {
+        let created = Relation { number: 16385, ..TABLE };
+        let files = [TABLE, created, PG_DATABASE].map(|relation| Segment::Relation(relation, 0));
+        let mut changes = after([Effect::Database(5), Effect::Truncation { relation: created, blocks: 0 }]);
+        for (redo, expected) in [(10, &[][..]), (15, &files[..1]), (15, &[])] {
+            assert_eq!(changes.request_copied(redo, || files.to_vec()), expected);
         }
     }
 
@@ -452,6 +523,6 @@ mod tests {
         let mut changes = after([Effect::Change(BLOCK)]);
         changes.apply(Effect::Change(BLOCK), Change::new(20, 0), 50, LAYOUT);
         assert!(!is_reported(&mut changes, 50, page(21)));
-        assert!(changes.durable.values().map(|change| (change.lsn, change.xid)).eq([(20, 7)]));
+        assert!(changes.durable.values().map(|change| (change.lsn, change.xid)).eq([(20, 7); 2]));
     }
 }

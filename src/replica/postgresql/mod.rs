@@ -1,6 +1,6 @@
 //! The driver for PostgreSQL. It uses the server's own programs, and runs as the database's user.
 //!
-//! - Files: `installation`, `directory`, `locations`, `data_files` and `own_files`; `wal`, `wal_effects` and `timeline` read the log.
+//! - Files: `installation`, `directory`, `locations`, `pages` and `own_files`; `wal`, `wal_effects` and `timeline` read the log.
 //! - Damage: `origin`, `relations`, `overwrites`, `write_monitor`, and `content_check` with `last_changes` and `baseline` find it;
 //!   `damage` stores it.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector` and `survey` check it.
@@ -24,7 +24,6 @@ mod baseline;
 mod config;
 mod content_check;
 mod damage;
-mod data_files;
 mod directory;
 mod disk;
 mod divergence;
@@ -37,6 +36,7 @@ mod numbering;
 mod origin;
 mod overwrites;
 mod own_files;
+mod pages;
 mod primary;
 mod process;
 mod promotion;

@@ -16,6 +16,8 @@ const RM_SMGR: u8 = 2;
 const SMGR_CREATE: u8 = 0x10;
 const SMGR_TRUNCATE: u8 = 0x20;
 const SMGR_TRUNCATES_MAIN_FORK: u32 = 1;
+const MAIN_FORK: u32 = 0;
+const INIT_FORK: u32 = 3;
 const RM_DBASE: u8 = 4;
 const RM_HEAP2: u8 = 9;
 const HEAP2_MULTI_INSERT: u8 = 0x50;
@@ -99,9 +101,9 @@ pub(super) fn page_lsn(page: &[u8]) -> u64 {
     high << 32 | low
 }
 
-/// Only the first block of a record is considered.
+/// Only one block of a record is considered: the last of a bulk write, and otherwise the first.
 pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
-    let (block, mut data) = split(record.body(), version)?;
+    let (block, last_number, mut data) = split(record.body(), version)?;
     // An index page may be built from another page, whose LSN it then has.
     let index_block = block.map(|block| Block { previous_lsn: None, ..block });
     match (record.manager, record.kind & HEAP_TYPE_MASK) {
@@ -112,10 +114,15 @@ pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
         (RM_HEAP2, _) => block.map(Effect::Pruning),
         (RM_XLOG, _) if record.kind == XLOG_FPI_FOR_HINT => block.map(Effect::Hint),
         // A new file, as from `VACUUM FULL`. It is durable only with its transaction.
-        (RM_XLOG, _) if record.kind == XLOG_FPI && record.xid != 0 => index_block.map(Effect::UnconfirmedChange),
+        (RM_XLOG, _) if record.kind == XLOG_FPI && record.xid != 0 => {
+            index_block.map(|first| Effect::UnconfirmedChange(Block { number: last_number, ..first }))
+        }
         (RM_BTREE | RM_SEQUENCE, _) => index_block.map(Effect::Change),
         (manager, _) if RM_OTHER_INDEXES.contains(&manager) => index_block.map(Effect::UnconfirmedChange),
-        (RM_SMGR, SMGR_CREATE) => Some(Effect::Truncation { relation: data.relation()?, blocks: 0 }),
+        (RM_SMGR, SMGR_CREATE) => {
+            let truncation = Effect::Truncation { relation: data.relation()?, blocks: 0 };
+            matches!(data.u32()?, MAIN_FORK | INIT_FORK).then_some(truncation)
+        }
         (RM_SMGR, SMGR_TRUNCATE) => {
             let truncation = Effect::Truncation { blocks: data.u32()?, relation: data.relation()? };
             (data.u32()? & SMGR_TRUNCATES_MAIN_FORK != 0).then_some(truncation)
@@ -128,13 +135,15 @@ pub(super) fn decode(record: &Record, version: u32) -> Option<Effect> {
     }
 }
 
-/// The first block and the main data. A body has the headers of all its parts, and then their payloads in the same order.
-fn split(body: &[u8], version: u32) -> Option<(Option<Block>, Reader<'_>)> {
+/// The first block, the number of the last, and the main data. A body has the headers of all its parts, and then their payloads in the
+/// same order.
+fn split(body: &[u8], version: u32) -> Option<(Option<Block>, u32, Reader<'_>)> {
     let compressed = if version < 15 { IMAGE_COMPRESSED_BEFORE_15 } else { IMAGE_COMPRESSED };
     let mut reader = Reader(body);
     let mut block_bytes = 0;
     let mut main_bytes = 0;
     let mut first = None;
+    let mut last_number = 0;
     while reader.0.len() > block_bytes + main_bytes {
         match reader.u8()? {
             ID_DATA_SHORT => main_bytes = reader.u8()?.into(),
@@ -155,9 +164,9 @@ fn split(body: &[u8], version: u32) -> Option<(Option<Block>, Reader<'_>)> {
                     }
                 }
                 let relation = if flags & BLOCK_SAME_RELATION == 0 { reader.relation() } else { None };
-                let number = reader.u32()?;
+                last_number = reader.u32()?;
                 if id == 0 && flags & BLOCK_FORK_MASK == 0 {
-                    first = Some((relation?, number, has_plain_image));
+                    first = Some((relation?, last_number, has_plain_image));
                 }
             }
         }
@@ -168,7 +177,7 @@ fn split(body: &[u8], version: u32) -> Option<(Option<Block>, Reader<'_>)> {
         previous_lsn: has_plain_image.then(|| page_lsn(reader.0)),
     });
     reader.skip(block_bytes)?;
-    Some((block, reader))
+    Some((block, last_number, reader))
 }
 
 fn transaction_end(kind: u8, xid: u32, mut data: Reader, version: u32) -> Option<Effect> {

@@ -91,12 +91,12 @@ impl<'a> Files<'a> {
         files
     }
 
-    pub(super) fn size(&self, file: Segment) -> io::Result<u64> {
-        Ok(fs::metadata(self.full_path(file)?)?.len())
+    pub(super) fn blocks(&self, file: Segment) -> io::Result<u32> {
+        Ok((fs::metadata(self.full_path(file)?)?.len() / self.bytes(1)) as u32)
     }
 
     fn is_full(&self, file: Segment) -> bool {
-        self.size(file).is_ok_and(|size| size == self.bytes(self.layout.blocks_per_file))
+        self.blocks(file).is_ok_and(|blocks| blocks == self.layout.blocks_per_file)
     }
 
     fn bytes(&self, blocks: u32) -> u64 {
