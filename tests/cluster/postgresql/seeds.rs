@@ -45,6 +45,11 @@ fn a_move_lets_the_command_finish(pair: &Pair) {
     pair.move_to("n2");
     pair.shell("n1", "rm slow");
     until_size(pair, &segment, SEGMENT_BYTES);
+    // Either node may archive the last segment of timeline 1. The next power loss must not truncate that one too.
+    for node in &NODES[..2] {
+        let saved = || pair.shell(node, "find main.pkgctl/unarchived -type f 2>/dev/null || true");
+        pair.bench.until(&format!("{node} has archived its saved segments"), || saved().is_empty());
+    }
 }
 
 fn a_truncated_file_is_named_and_replaced(pair: &Pair) {
