@@ -110,7 +110,8 @@ impl Draft<'_> {
 
     fn seed(&mut self, node: NodeId, accept_loss: bool, password: &Password) -> Outcome {
         let (group, name, package) = (self.group, self.name(node), &self.group.entry.definition.name);
-        if group.obstacle(node).is_none() && (!accept_loss || group.primary().is_some_and(|it| it.node == node)) {
+        let is_intact_primary = group.primary().is_some_and(|it| it.node == node) && !group.is_overwritten(node);
+        if group.obstacle(node).is_none() && (!accept_loss || is_intact_primary) {
             return Ok(None);
         }
         let has_served = group.stored.claim.is_some();

@@ -226,9 +226,13 @@ impl<'s> Group<'s> {
         self.in_sync().any(|node| node != me && self.obstacle(node).is_none())
     }
 
+    pub(crate) fn is_overwritten(self, node: NodeId) -> bool {
+        self.details(node).is_some_and(|details| details.is_overwritten)
+    }
+
     /// Whether the primary on this node would wait for a replica instead of starting again.
     pub(crate) fn would_stay_stopped(self, node: NodeId) -> bool {
-        self.details(node).is_some_and(|details| details.is_overwritten) && self.has_other_copy(node)
+        self.is_overwritten(node) && self.has_other_copy(node)
     }
 
     fn shortfalls(self, node: NodeId) -> &'s [Shortfall] {
@@ -283,7 +287,8 @@ impl<'s> Group<'s> {
         }));
         if self.reported_role(node) == Role::Primary && self.would_stay_stopped(node) {
             let what = "the primary has an overwritten file, and would not start again after a stop or a reboot";
-            warnings.push(Warning::new(true, what, "end the drain or the maintenance, so that a replica takes over"));
+            let remedy = "let an in-sync replica take over: start or undrain its node, and end any maintenance";
+            warnings.push(Warning::new(true, what, remedy));
         }
         let is_comparable = |primary: &&Details| !primary.fingerprints.is_empty() && !own.fingerprints.is_empty();
         let Some(primary) = self.primary_details().filter(is_comparable).filter(|_| !self.is_follower(node)) else {

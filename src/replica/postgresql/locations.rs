@@ -192,7 +192,7 @@ pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
         }
     };
     let missing = links.into_iter().find_map(check).or_else(|| relations::lost(data).map(Defect::LostFile));
-    missing.or_else(|| write_monitor::overwritten(data).map(Defect::OverwrittenFile))
+    missing.or_else(|| write_monitor::overwritten(directory).map(Defect::OverwrittenFile))
 }
 
 /// Former contents that had to stay inside a location, where `pg_rewind` would delete them.

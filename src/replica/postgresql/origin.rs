@@ -82,7 +82,7 @@ impl Postgresql {
         }
         let Some(evidence) = self.find_restore_in_place(orders, &accepted).await? else {
             // The search may have marked suspect or outdated files.
-            return Ok(write_monitor::overwritten(&directory.data)
+            return Ok(write_monitor::overwritten(&directory)
                 .filter(|_| !is_last_primary)
                 .map(Defect::OverwrittenFile));
         };

@@ -231,7 +231,7 @@ struct Changes {
 
 fn changes(directory: &Directory, version: u32) -> Option<Changes> {
     let recorded = directory.note::<Recorded>(NOTE).filter(|recorded| recorded.id == directory.id())?;
-    let marked = write_monitor::marked(&directory.data);
+    let marked = write_monitor::marked(directory);
     let mut current = read_times(directory, version, false).ok()?.files;
     current.retain(|path, _| !marked.contains(path));
     let unexplained = |explained| {

@@ -15,7 +15,7 @@ use super::disk::SLOW;
 use super::numbering::LaterTimelines;
 use super::slots::{ReplicationSlot, SLOTS};
 use super::sql::QUICK;
-use super::write_monitor::OVERWRITTEN;
+use super::write_monitor::{OVERWRITTEN, restore_list};
 use super::{Postgresql, in_background};
 use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Password, Positions};
@@ -129,9 +129,11 @@ impl Postgresql {
         configured?;
         self.maintain_slots(orders, &status.slots, status.flushed).await?;
         if let Some(defect) = self.readiness.defect() {
+            restore_list(&self.site.directory)?;
             ensure!(
                 !defect.is_overwrite(),
-                "{defect}, and no in-sync copy can take over now; check or restore the data, then delete {OVERWRITTEN} in the data directory, and run `pkgctl replica rebuild` for each replica"
+                "{defect}, and no in-sync copy can take over now; to keep this data, check the files that {OVERWRITTEN} \
+                 lists, halt the package, and run `pkgctl replica seed --accept-loss`"
             );
             bail!(
                 "{defect}, and no in-sync copy can take over; mount its disk again, drop or rebuild the affected relation, or restore a backup"

@@ -117,7 +117,7 @@ impl Postgresql {
             self.set_activity(Some("comparing its WAL with that of the replicas".to_owned()));
             return Ok(SOON);
         }
-        if let Some(file) = overwritten(&self.site.directory.data).filter(|_| !is_seed && self.has_other_copy()) {
+        if let Some(file) = overwritten(&self.site.directory).filter(|_| !is_seed && self.has_other_copy()) {
             self.standby.required = None;
             // A start would replicate the damage to that copy.
             if !self.has_standby() {

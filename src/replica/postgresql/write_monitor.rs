@@ -20,11 +20,14 @@ use super::installation::Installation;
 use super::overwrites::{is_permanent, permanent_directories};
 use super::sql::{Link, QUICK};
 use super::{damage, in_background};
+use crate::engine::replication::CopyId;
 use crate::host::write_events::{Handle, WriteEvents};
 use crate::replica::controller::log;
 
 /// In the data directory, where a replica can read it. Each line is an overwritten file. Backups skip names with this prefix.
 pub(super) const OVERWRITTEN: &str = "pgsql_tmp.overwritten";
+/// A duplicate of that list, with the copy's id. The copies still differ after the list has been deleted.
+const NOTE: &str = "overwritten";
 /// In the meantime, the kernel merges the events of each process and file.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// One failed query must not discard a complete clone.
@@ -57,19 +60,33 @@ fn log_failure(cause: &str) {
     log(&format!("writes by other programs to the files of the running server cannot be detected: {cause}"));
 }
 
+fn listed(data: &Path) -> BTreeSet<String> {
+    fs::read_to_string(data.join(OVERWRITTEN)).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
 /// The marked files that still exist. Dropping or rebuilding a relation removes its file.
-pub(super) fn marked(data: &Path) -> BTreeSet<String> {
-    let text = fs::read_to_string(data.join(OVERWRITTEN)).unwrap_or_default();
-    text.lines().filter(|path| data.join(path).exists()).map(str::to_owned).collect()
+pub(super) fn marked(directory: &Directory) -> BTreeSet<String> {
+    let note = directory.note::<(Option<CopyId>, Vec<String>)>(NOTE).filter(|(id, _)| *id == directory.id());
+    let files = listed(&directory.data).into_iter().chain(note.into_iter().flat_map(|(_, files)| files));
+    files.filter(|path| directory.data.join(path).exists()).collect()
 }
 
 pub(super) fn mark(directory: &Directory, files: &BTreeSet<String>) -> Result<()> {
-    let lines: String = marked(&directory.data).union(files).flat_map(|path| [path, "\n"]).collect();
-    damage::record(directory, OVERWRITTEN, &lines)
+    let files = &marked(directory) | files;
+    damage::record(directory, OVERWRITTEN, &files.iter().flat_map(|path| [path, "\n"]).collect::<String>())?;
+    // A full disk has space only for the list.
+    let _ = directory.write_note(NOTE, &(directory.id(), files));
+    Ok(())
 }
 
-pub(super) fn overwritten(data: &Path) -> Option<PathBuf> {
-    marked(data).first().map(|path| data.join(path))
+/// Writes a deleted or emptied list again, because replicas cannot read the duplicate.
+pub(super) fn restore_list(directory: &Directory) -> Result<()> {
+    let files = marked(directory);
+    if files.is_empty() || !files.is_disjoint(&listed(&directory.data)) { Ok(()) } else { mark(directory, &files) }
+}
+
+pub(super) fn overwritten(directory: &Directory) -> Option<PathBuf> {
+    marked(directory).first().map(|path| directory.data.join(path))
 }
 
 /// Fails if the primary has an overwritten file. A rewind or a clone would copy it without the marker.
@@ -92,6 +109,7 @@ pub(super) async fn ensure_intact(primary: &mut Link) -> Result<()> {
 
 /// Accepts the files as they are.
 pub(super) fn forget(directory: &Directory) -> Result<()> {
+    directory.remove_note(NOTE)?;
     remove(&directory.data.join(OVERWRITTEN))
 }
 

@@ -50,7 +50,10 @@ fn a_running_primary_fails_over(pair: &Pair, file: &str) {
     expect(pair.ctl("node drain n2"), 0, "n2");
     pair.shell("n1", &format!("cp backup {file}"));
     pair.until_reported("n1", "warnings", "would not start again");
+    pair.shell("n1", "rm main/pgsql_tmp.overwritten");
+    pair.bench.until("the list is restored", || pair.shell("n1", "ls main").contains("pgsql_tmp.overwritten"));
     expect(pair.ctl("restart testpkg1"), 4, "would not start again");
+    expect(pair.ctl("replica seed testpkg1 --from n1 --accept-loss"), 4, "run `pkgctl halt testpkg1` first");
     expect(pair.ctl("node undrain n2"), 0, "n2");
     pair.is_whole_with("n2");
     assert_eq!(pair.clones("n1"), clones + 1);
@@ -71,7 +74,7 @@ fn a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(pair: &Pair, file: 
     bench.until("n2 has noticed the write", || bench.token() != token || !copy(bench, "n2")["problem"].is_null());
     lab.thaw(&controller).unwrap();
     pair.until_reported("n1", "problem", "on the primary; resolve that problem first");
-    pair.until_reported("n2", "problem", "then delete pgsql_tmp.overwritten");
+    pair.until_reported("n2", "problem", "run `pkgctl replica seed --accept-loss`");
     pair.is_served_by("n2");
     // The reported file does not make the copy count as replaced after a crash.
     pair.shell("n2", &format!("touch -d yesterday {file}"));
@@ -79,8 +82,10 @@ fn a_write_on_both_nodes_leaves_a_primary_that_is_not_cloned(pair: &Pair, file: 
     lab.power_on("n2").unwrap();
     pair.is_served_by("n2");
     assert_eq!(pair.clones("n1"), clones);
-    pair.shell("n2", "rm main/pgsql_tmp.overwritten");
+    expect(pair.ctl("halt testpkg1"), 0, "");
+    expect(pair.ctl("replica seed testpkg1 --from n2 --accept-loss"), 0, "n2");
     pair.is_whole_with("n2");
+    assert_eq!(pair.clones("n1"), clones + 1);
 }
 
 #[lab]
