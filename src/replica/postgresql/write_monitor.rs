@@ -15,7 +15,7 @@ use nix::errno::Errno;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::directory::{Directory, remove};
+use super::directory::{CONTROL, Directory, remove};
 use super::installation::Installation;
 use super::overwrites::{is_permanent, permanent_directories};
 use super::sql::{Link, QUICK};
@@ -66,17 +66,29 @@ fn listed(data: &Path) -> BTreeSet<String> {
 
 /// The marked files that still exist. Dropping or rebuilding a relation removes its file.
 pub(super) fn marked(directory: &Directory) -> BTreeSet<String> {
-    let note = directory.note::<(Option<CopyId>, Vec<String>)>(NOTE).filter(|(id, _)| *id == directory.id());
-    let files = listed(&directory.data).into_iter().chain(note.into_iter().flat_map(|(_, files)| files));
-    files.filter(|path| directory.data.join(path).exists()).collect()
+    let mut files = listed(&directory.data);
+    match directory.note::<(Option<CopyId>, Vec<String>)>(NOTE) {
+        Some((id, duplicate)) if id == directory.id() => files.extend(duplicate),
+        // Only a placeholder remains. The control file stands for the unknown files.
+        None if files.is_empty() && directory.work.join(NOTE).exists() => files.extend([CONTROL.to_owned()]),
+        Some(_) | None => {}
+    }
+    files.retain(|path| directory.data.join(path).exists());
+    files
 }
 
 pub(super) fn mark(directory: &Directory, files: &BTreeSet<String>) -> Result<()> {
     let files = &marked(directory) | files;
     damage::record(directory, OVERWRITTEN, &files.iter().flat_map(|path| [path, "\n"]).collect::<String>())?;
-    // A full disk has space only for the list.
-    let _ = directory.write_note(NOTE, &(directory.id(), files));
-    Ok(())
+    directory.write_note(NOTE, &(directory.id(), files)).or_else(|_| create_placeholder(directory))
+}
+
+/// Replaces the duplicate on a full disk. An empty file needs no block, and a link needs no inode.
+fn create_placeholder(directory: &Directory) -> Result<()> {
+    directory.remove_note(NOTE)?;
+    let path = directory.work.join(NOTE);
+    let created = fs::write(&path, "").or_else(|_| fs::hard_link(directory.data.join(OVERWRITTEN), &path));
+    created.or_else(|_| directory.remove_marker())
 }
 
 /// Writes a deleted or emptied list again, because replicas cannot read the duplicate.

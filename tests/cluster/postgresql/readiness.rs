@@ -30,6 +30,20 @@ fn managed_settings_and_files_are_restored(pair: &Pair) {
     pair.move_to("n2");
 }
 
+fn an_overwrite_on_a_full_disk_outlasts_its_list(pair: &Pair, file: &str) {
+    if pair.log("n2").contains("fanotify: Operation not permitted") {
+        test_support::skip!("fanotify needs root");
+        return;
+    }
+    let until = |test: &str| pair.bench.until(test, || pair.shell("n2", &format!("test {test} || echo no")).is_empty());
+    until("-s main.pkgctl/reserve -a ! -e main/pgsql_tmp.lost");
+    pair.shell("n2", &format!("! cat /dev/zero >>filler; truncate -s +0 {file}"));
+    until("-e main.pkgctl/overwritten");
+    pair.shell("n2", "rm filler main/pgsql_tmp.overwritten");
+    until("-s main/pgsql_tmp.overwritten");
+    pair.until_reported("n2", "problem", "was overwritten by another program");
+}
+
 fn a_full_disk_is_named(pair: &Pair) {
     pair.sql("n2", "CREATE TABLE orders ()").unwrap();
     let file = listed_file(pair, "n2", "orders");
@@ -48,6 +62,7 @@ fn a_full_disk_is_named(pair: &Pair) {
     pair.shell("n2", &format!("! cat /dev/zero >>filler; mv {file} moved"));
     pair.shell("n2", "until grep -qs ^base/ main/pgsql_tmp.lost; do sleep 0.1; done");
     pair.shell("n2", &format!("mv moved {file}; rm filler"));
+    an_overwrite_on_a_full_disk_outlasts_its_list(pair, &file);
     pair.sql("n2", "ALTER TABLE writes DROP CONSTRAINT closed").unwrap();
     pair.is_served_by("n2");
 }
