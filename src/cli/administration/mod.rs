@@ -10,6 +10,7 @@ pub(super) mod members;
 pub(super) mod node;
 mod node_list;
 pub(super) mod operators;
+mod quorum;
 pub(super) mod raft;
 mod reboot;
 pub mod replica;

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::two_node::release_vote;
 use super::unit_jobs::is_node_stopping;
-use super::{node_list, reboot};
+use super::{node_list, quorum, reboot};
 use crate::api::route::{Route, Target};
 use crate::api::routes::{Leaving, TermRequest, WithEffects};
 use crate::api::types::{Changed, NodeStatus, Progress, Status};
@@ -35,9 +35,6 @@ const PEER_SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
 const RENEW_LEAVE_EVERY: Duration = Duration::from_secs(60);
 /// Polling interval for the cluster's status.
 const POLL_MS: u64 = 500;
-
-const QUORUM_LOST: &str = "the cluster has lost quorum, so no more packages can move; those still running here will be \
-     stopped, or killed when this node's lease expires";
 
 /// `pkgctl node drain`.
 #[derive(Clone, Debug, Parser)]
@@ -177,7 +174,7 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
     };
     tokio::select! {
         done = demoted => done?,
-        () = until_quorum_lost(client) => out.warn(QUORUM_LOST),
+        warning = quorum::until_in_doubt(client) => out.warn(&warning),
     }
     out.value(&forced.added_to(leaving));
     Ok(())
@@ -200,7 +197,7 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     };
     let result = tokio::select! {
         result = moves => result,
-        () = until_quorum_lost(client) => Err(Failed::outcome(QUORUM_LOST.to_owned())),
+        () = quorum::until_lost(client) => Err(Failed::outcome(quorum::LOST.to_owned())),
     };
     if result.is_ok() {
         release_vote(client, out).await;
@@ -320,17 +317,6 @@ async fn renew_leave(client: &Client, target: &Target) {
         sleep(RENEW_LEAVE_EVERY).await;
         // A failed request is retried in the next round.
         let _ = client.call::<_, Leaving>(target.clone(), &serde_json::json!({})).await;
-    }
-}
-
-/// Returns once no leader has been reachable for longer than an election takes.
-async fn until_quorum_lost(client: &Client) {
-    loop {
-        // The agent waits several seconds for a leader before it reports a stale status.
-        match client.get::<Status>(Route::Status).await {
-            Ok(status) if !status.stale => sleep(Duration::from_millis(POLL_MS)).await,
-            Ok(_) | Err(_) => return,
-        }
     }
 }
 

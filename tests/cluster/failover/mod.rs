@@ -3,6 +3,7 @@
 pub mod basics;
 mod blocking;
 mod fencing;
+mod interrupted_leaves;
 mod keep_running;
 pub mod many_packages;
 mod owed_stops;
