@@ -100,9 +100,11 @@ pub async fn why<D: Backend>(State(backend): State<D>, PathName(given): PathName
     let barred = backend.local().barred().at(backend.wall());
     let notes = backend.notes();
     let now = backend.wall();
+    let facts = backend.local_facts();
+    let this_node = backend.node_name();
     let verdict = backend.read(|state| {
         let entry = state.packages.get(&package)?;
-        let view = explained_view(state, &package, &notes)?;
+        let view = facts.correct(&this_node, explained_view(state, &package, &notes)?);
         let placement = place(state, entry, &barred);
         let of = |candidate: Candidate| {
             let has = view.owner.as_ref() == Some(&candidate.name);

@@ -106,6 +106,8 @@ fn assert_keeper_failure_is_reported(fail: impl FnOnce(&Bench)) {
     assert!(text.contains("cannot renew its lease") && text.contains("testpkg1"), "{text}");
     let (code, said) = bench.try_ctl("n1", &["status", "testpkg1", "--check"]);
     assert!(code == 2 && said.contains("its keeper does not respond"), "{code}: {said}");
+    let why = bench.ctl("n1", &["why", "testpkg1"]);
+    assert!(why.contains("its keeper does not respond"), "{why}");
 }
 
 #[lab]
