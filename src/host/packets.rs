@@ -63,9 +63,7 @@ impl PacketListener {
     /// # Errors
     /// EAGAIN if there is none.
     pub fn accept(&self) -> Result<Packets, Errno> {
-        let fd = accept4(self.0.as_raw_fd(), SockFlag::SOCK_CLOEXEC)?;
-        // SAFETY: the kernel has just made this descriptor for us.
-        Ok(Packets(unsafe { OwnedFd::from_raw_fd(fd) }))
+        accept4(&self.0, SockFlag::SOCK_CLOEXEC).map(Packets)
     }
 }
 

@@ -7,14 +7,13 @@
 
 use std::io::Result;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE};
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, DevHookNumber, Hook, HookNumber, NfTablesMessage, RuleAttribute, RuleMessage,
     TableAttribute, TableMessage,
 };
 use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
-use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::netlink;
 use super::order::Direction;
@@ -123,19 +122,13 @@ fn chain(port: &str, hook: DevHookNumber, policy: u32) -> ChainMessage {
 fn batch(steps: Vec<(NfTablesMessage, u16)>) -> Result<()> {
     let mark = |control: ControlMessage| {
         let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, NFT_SUBSYSTEM);
-        packet(NetfilterMessage::new(header, NetfilterMessageInner::None(control)), 0)
+        (NetfilterMessage::new(header, NetfilterMessageInner::None(control)), 0)
     };
     let mut messages = vec![mark(ControlMessage::BatchBegin)];
     for (step, flags) in steps {
         let header = NetfilterHeader::new(NetfilterProtoFamily::NetDev, 0, 0);
-        messages.push(packet(NetfilterMessage::new(header, step), NLM_F_ACK | flags));
+        messages.push((NetfilterMessage::new(header, step), NLM_F_ACK | flags));
     }
     messages.push(mark(ControlMessage::BatchEnd));
-    netlink::request(NETLINK_NETFILTER, messages)
-}
-
-fn packet(message: NetfilterMessage, flags: u16) -> NetlinkMessage<NetfilterMessage> {
-    let mut packet = NetlinkMessage::from(message);
-    packet.header.flags = NLM_F_REQUEST | flags;
-    packet
+    netlink::request(libc::NETLINK_NETFILTER, messages)
 }

@@ -3,13 +3,12 @@
 use std::io::Result;
 use std::net::{IpAddr, Ipv4Addr};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
     InfoBridge, InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::if_nametoindex;
 
 use super::netlink;
@@ -17,9 +16,7 @@ use super::netlink;
 const CREATE: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
 fn send(message: RouteNetlinkMessage, flags: u16) -> Result<()> {
-    let mut packet = NetlinkMessage::from(message);
-    packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
-    netlink::request(NETLINK_ROUTE, vec![packet])
+    netlink::request(libc::NETLINK_ROUTE, vec![(message, NLM_F_ACK | flags)])
 }
 
 /// Creates a bridge that forwards immediately. It has no spanning tree and no multicast snooping, which without a
@@ -46,7 +43,7 @@ pub(super) fn add_veth_pair(port: &str, bridge: Option<&str>, peer: &str, mac: [
     }
     near.attributes.push(LinkAttribute::LinkInfo(vec![
         LinkInfo::Kind(InfoKind::Veth),
-        LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(far))),
+        LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(far)])),
     ]));
     send(RouteNetlinkMessage::NewLink(near), CREATE)
 }

@@ -1,33 +1,30 @@
 //! Blocking netlink: send one batch of requests, read an acknowledgement for each that asked for one.
 
 use std::io::{Error, ErrorKind, Result};
-use std::os::fd::AsRawFd;
 
-use netlink_packet_core::{NLM_F_ACK, NetlinkMessage, NetlinkSerializable};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST};
 use netlink_sys::{Socket, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::{TimeVal, TimeValLike};
+
+use crate::host::netlink::wire::Request;
 
 /// Receive timeout. The kernel responds immediately unless it has to load a module.
 const ANSWER_LIMIT_S: i64 = 10;
 const HEADER_BYTES: usize = 16;
 const NLMSG_ERROR: u16 = 2;
 
-/// Sends `messages` as one datagram to the `protocol` family of the caller's network namespace and waits until every
-/// message flagged NLM_F_ACK is acknowledged. The first refusal is the error.
-pub(super) fn request<M: NetlinkSerializable>(protocol: isize, messages: Vec<NetlinkMessage<M>>) -> Result<()> {
-    let mut socket = Socket::new(protocol)?;
+/// Sends `messages`, each with its flags, as one datagram to the `protocol` family of the caller's network namespace and
+/// waits until every message flagged NLM_F_ACK is acknowledged. The first refusal is the error.
+pub(super) fn request<M: Request>(protocol: i32, messages: Vec<(M, u16)>) -> Result<()> {
+    let socket = Socket::new(protocol)?;
     socket.bind_auto()?;
-    setsockopt(&borrowed(&socket), sockopt::ReceiveTimeout, &TimeVal::seconds(ANSWER_LIMIT_S))?;
+    setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::seconds(ANSWER_LIMIT_S))?;
     let mut datagram = Vec::new();
     let mut awaited = 0_usize;
-    for (number, mut message) in (1_u32..).zip(messages) {
-        message.header.sequence_number = number;
-        awaited += usize::from(message.header.flags & NLM_F_ACK != 0);
-        message.finalize();
-        let start = datagram.len();
-        datagram.resize(start + message.buffer_len(), 0);
-        message.serialize(&mut datagram[start..]);
+    for (number, (message, flags)) in (1_u32..).zip(messages) {
+        awaited += usize::from(flags & NLM_F_ACK != 0);
+        datagram.extend(message.encode(NLM_F_REQUEST | flags, number).map_err(Error::other)?);
     }
     socket.send_to(&datagram, &SocketAddr::new(0, 0), 0)?;
     while awaited > 0 {
@@ -35,11 +32,6 @@ pub(super) fn request<M: NetlinkSerializable>(protocol: isize, messages: Vec<Net
         awaited = awaited.saturating_sub(acknowledged(&answer)?);
     }
     Ok(())
-}
-
-fn borrowed(socket: &Socket) -> std::os::fd::BorrowedFd<'_> {
-    // SAFETY: the descriptor is open as long as `socket`, which the result borrows.
-    unsafe { std::os::fd::BorrowedFd::borrow_raw(socket.as_raw_fd()) }
 }
 
 /// Counts the positive acknowledgements in one datagram; a negative one is the error it carries.

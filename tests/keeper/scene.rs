@@ -194,7 +194,7 @@ fn join_by_veth(client: &OwnedFd, name: &str) {
         LinkAttribute::IfName(name.into()),
         LinkAttribute::LinkInfo(vec![
             LinkInfo::Kind(InfoKind::Veth),
-            LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
+            LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)])),
         ]),
     ];
     let mut route = Route::open().expect("a route socket");
@@ -324,12 +324,12 @@ fn address_message(ip: IpAddr, prefix: u8, index: u32) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     message.header.prefix_len = prefix;
-    message.header.flags = AddressHeaderFlags::Nodad | AddressHeaderFlags::Permanent;
+    message.header.flags = AddressHeaderFlags::NoDad | AddressHeaderFlags::Permanent;
     message.header.index = index;
     message.attributes = vec![
         AddressAttribute::Local(ip),
         AddressAttribute::Address(ip),
-        AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Permanent),
+        AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::Permanent),
     ];
     message
 }

@@ -3,7 +3,7 @@
 //! The kernel processes a request during `send`, so the replies are already queued when it returns. Only subscriptions
 //! wait, in the caller's `poll`.
 //!
-//! - [`socket`]: requests with an acknowledgement, dumps, subscriptions, batches.
+//! - [`socket`]: requests with an acknowledgement, dumps, subscriptions, batches. [`wire`]: their encoding.
 //! - [`route`]: links and addresses. [`subnet`]: their subnet routes. `egress`: the interface towards an address.
 //! - `address_cache`: the list of addresses, kept current by events.
 //! - `source`: the routing table and rules that select a floating source address.
@@ -22,6 +22,7 @@ pub mod socket;
 pub(crate) mod source;
 pub mod subnet;
 pub mod watch;
+pub mod wire;
 
 use nix::errno::Errno;
 
@@ -51,7 +52,7 @@ pub enum NetlinkError {
         what: String,
         errno: Errno,
     },
-    /// The reply is malformed or missing.
+    /// The request cannot be encoded, or the reply is malformed or missing.
     #[error("netlink {what}: {why}")]
     Malformed {
         /// The requested operation.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope,
 };
 use netlink_packet_route::link::{InfoData, InfoVrf, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage};
@@ -223,12 +223,12 @@ impl Route {
     ) -> Result<(), NetlinkError> {
         let mut message = address_message(ip, host_prefix(ip), index);
         message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
-        let flags = AddressFlags::Permanent | AddressFlags::Nodad | AddressFlags::Noprefixroute;
-        message.header.flags = AddressHeaderFlags::Nodad | AddressHeaderFlags::Permanent;
+        let flags = AddressFlags::Permanent | AddressFlags::NoDad | AddressFlags::NoPrefixRoute;
+        message.header.flags = AddressHeaderFlags::NoDad | AddressHeaderFlags::Permanent;
         message.attributes.push(AddressAttribute::Flags(flags));
         message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)));
         if ip.is_ipv6() {
-            let mut lifetime = CacheInfo::default();
+            let mut lifetime = AddressCacheInfo::default();
             (lifetime.ifa_preferred, lifetime.ifa_valid) = (0, FOREVER);
             message.attributes.push(AddressAttribute::CacheInfo(lifetime));
         }
@@ -290,7 +290,7 @@ fn parse_link(message: &LinkMessage) -> Option<Link> {
         up: flags.contains(LinkFlags::Up),
         carrier: flags.contains(LinkFlags::LowerUp),
         loopback: flags.contains(LinkFlags::Loopback),
-        resolves: !flags.intersects(LinkFlags::Noarp | LinkFlags::Loopback),
+        resolves: !flags.intersects(LinkFlags::NoArp | LinkFlags::Loopback),
         kind: String::new(),
         master: None,
         below: None,

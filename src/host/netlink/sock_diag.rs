@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
 
-use netlink_packet_core::{NetlinkPayload, NetlinkSerializable};
+use netlink_packet_core::DefaultMessage;
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags};
 use netlink_packet_sock_diag::{SOCK_DIAG_BY_FAMILY, SockDiagDestroy, SockDiagMessage};
 use nix::errno::Errno;
@@ -72,7 +72,7 @@ pub(crate) fn destroy_scoped_sockets(of: &[Scoped]) -> Result<Destroyed, Netlink
 pub(crate) fn each_connection(visit: impl FnMut(SocketAddr, SocketAddr)) -> Result<(), NetlinkError> {
     let states = StateFlags::ESTABLISHED | StateFlags::CLOSE_WAIT | StateFlags::FIN_WAIT1 | StateFlags::LAST_ACK;
     let visit = RefCell::new(visit);
-    Socket::open(Protocol::SockDiag)?.dump_as("list sockets", &EveryTcp(states), |message| {
+    Socket::open(Protocol::SockDiag)?.dump_as("list sockets", &tcp_request(states), |message| {
         if let Some((local, remote)) = endpoints(message.payload) {
             visit.borrow_mut()(local, remote);
         }
@@ -105,7 +105,7 @@ fn connected() -> StateFlags {
 /// Lists both address families in one request. Each request walks the kernel's whole hash table, which takes
 /// milliseconds even with few sockets.
 fn every_tcp(socket: &mut Socket) -> Result<Vec<InetResponse>, NetlinkError> {
-    socket.dump_as("list sockets", &EveryTcp(connected()), |message| read(message).into_iter().collect())
+    socket.dump_as("list sockets", &tcp_request(connected()), |message| read(message).into_iter().collect())
 }
 
 fn every_udp(socket: &mut Socket, family: u8) -> Result<Vec<InetResponse>, NetlinkError> {
@@ -123,29 +123,13 @@ fn read(message: &KernelMessage<'_>) -> Option<InetResponse> {
 }
 
 /// The legacy request `TCPDIAG_GETSOCK` (`struct inet_diag_req`), which covers all address families.
-#[derive(Clone, Debug)]
-struct EveryTcp(StateFlags);
-
-impl NetlinkSerializable for EveryTcp {
-    fn message_type(&self) -> u16 {
-        18
-    }
-
-    fn buffer_len(&self) -> usize {
-        60
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        const STATES_AT: usize = 52;
-        buffer.fill(0);
-        buffer[STATES_AT..STATES_AT + 4].copy_from_slice(&self.0.bits().to_ne_bytes());
-    }
-}
-
-impl From<EveryTcp> for NetlinkPayload<EveryTcp> {
-    fn from(message: EveryTcp) -> Self {
-        NetlinkPayload::InnerMessage(message)
-    }
+fn tcp_request(states: StateFlags) -> DefaultMessage {
+    const TCPDIAG_GETSOCK: u16 = 18;
+    const REQUEST_BYTES: usize = 60;
+    const STATES_AT: usize = 52;
+    let mut request = vec![0; REQUEST_BYTES];
+    request[STATES_AT..STATES_AT + 4].copy_from_slice(&states.bits().to_ne_bytes());
+    DefaultMessage::new(TCPDIAG_GETSOCK, request)
 }
 
 fn request(family: u8, protocol: u8, states: StateFlags, socket_id: SocketId) -> InetRequest {

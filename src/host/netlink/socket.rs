@@ -3,15 +3,13 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkDeserializable, NetlinkHeader,
-    NetlinkMessage, NetlinkPayload, NetlinkSerializable,
-};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader};
 use netlink_sys::{Socket as RawSocket, SocketAddr};
 use nix::errno::Errno;
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::NetlinkError;
+use super::wire::{Reply, Request};
 pub use crate::host::compat::in_netlink_socket::*;
 
 /// Enough for any datagram: the kernel's dumps stay under 32 KiB.
@@ -25,8 +23,6 @@ const SEND_OVERHEAD_BYTES: usize = 32;
 /// Attempts at a dump that concurrent changes keep interrupting.
 const DUMP_ATTEMPTS_MAX: u32 = 8;
 
-/// Length of a netlink header.
-const HEADER_BYTES: usize = 16;
 const NLMSG_NOOP: u16 = 1;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
@@ -43,11 +39,11 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    fn number(self) -> isize {
+    fn number(self) -> i32 {
         match self {
-            Protocol::Route => netlink_sys::protocols::NETLINK_ROUTE,
-            Protocol::Netfilter => netlink_sys::protocols::NETLINK_NETFILTER,
-            Protocol::SockDiag => netlink_sys::protocols::NETLINK_SOCK_DIAG,
+            Protocol::Route => libc::NETLINK_ROUTE,
+            Protocol::Netfilter => libc::NETLINK_NETFILTER,
+            Protocol::SockDiag => libc::NETLINK_SOCK_DIAG,
         }
     }
 
@@ -83,10 +79,8 @@ impl KernelMessage<'_> {
     }
 
     /// Parses the payload, if possible.
-    pub fn value<I: NetlinkDeserializable>(&self) -> Option<I> {
-        let mut header = NetlinkHeader::default();
-        header.message_type = self.kind;
-        I::deserialize(&header, self.payload).ok()
+    pub fn value<I: Reply>(&self) -> Option<I> {
+        I::parse(self.kind, self.payload)
     }
 }
 
@@ -117,13 +111,13 @@ impl Socket {
     /// When the kernel lacks the protocol or refuses the socket.
     pub fn open(protocol: Protocol) -> Result<Self, NetlinkError> {
         let fail = |e: io::Error| NetlinkError::Open { what: protocol.word(), errno: errno(&e) };
-        let mut raw = RawSocket::new(protocol.number()).map_err(fail)?;
+        let raw = RawSocket::new(protocol.number()).map_err(fail)?;
         let port = raw.bind_auto().map_err(fail)?.port_number();
-        raw.set_non_blocking(true).map_err(fail)?;
+        raw.set_nonblocking(true).map_err(fail)?;
         // Errors then carry only the refused message's header, not a copy of it.
         raw.set_cap_ack(true).map_err(fail)?;
         enlarge(&raw);
-        Ok(Self { raw, port, seq: 0, buffer: Vec::with_capacity(RECEIVE_BYTES) })
+        Ok(Self { raw, port, seq: 0, buffer: vec![0; RECEIVE_BYTES] })
     }
 
     /// Opens a socket that subscribes to multicast groups. Wait for it in `poll`, then call [`Socket::next_datagram`].
@@ -146,7 +140,7 @@ impl Socket {
 
     /// Asks the kernel to filter dumps by the request's fields (Linux 4.20 and later).
     pub fn filter_dumps(&self) {
-        let _ = self.raw.set_netlink_get_strict_chk(true);
+        let _ = self.raw.set_netlink_strict_chk(true);
     }
 
     /// The port the kernel gave this socket; events caused by its requests carry it.
@@ -171,14 +165,8 @@ impl Socket {
     /// # Errors
     /// The send failed, and nothing was changed.
     pub fn send(&mut self, what: &str, bytes: &[u8]) -> Result<(), NetlinkError> {
-        let kernel = SocketAddr::new(0, 0);
-        loop {
-            match self.raw.send_to(bytes, &kernel, 0) {
-                Ok(_) => return Ok(()),
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(transport(what, "send", &e)),
-            }
-        }
+        self.raw.send_to(bytes, &SocketAddr::new(0, 0), 0).map_err(|e| transport(what, "send", &e))?;
+        Ok(())
     }
 
     /// Calls `each` for every message of the next queued datagram. Returns false if the queue is empty.
@@ -190,16 +178,11 @@ impl Socket {
         what: &str,
         each: impl FnMut(KernelMessage<'_>) -> Result<(), NetlinkError>,
     ) -> Result<bool, NetlinkError> {
-        loop {
-            self.buffer.clear();
-            match self.raw.recv(&mut self.buffer, libc::MSG_DONTWAIT) {
-                Ok(_) => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
-                Err(e) => return Err(transport(what, "receive", &e)),
-            }
+        match self.raw.recv(&mut self.buffer, libc::MSG_DONTWAIT) {
+            Ok(length) => messages(&self.buffer[..length], what, each)?,
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+            Err(e) => return Err(transport(what, "receive", &e)),
         }
-        messages(&self.buffer, what, each)?;
         Ok(true)
     }
 
@@ -207,12 +190,7 @@ impl Socket {
     ///
     /// # Errors
     /// [`NetlinkError::Refused`] with the kernel's errno, in which case nothing changed.
-    pub fn request<I: NetlinkSerializable + Into<NetlinkPayload<I>>>(
-        &mut self,
-        what: &str,
-        message: I,
-        flags: u16,
-    ) -> Result<(), NetlinkError> {
+    pub fn request<I: Request>(&mut self, what: &str, message: I, flags: u16) -> Result<(), NetlinkError> {
         let seq = self.submit(what, message, NLM_F_REQUEST | NLM_F_ACK | flags)?;
         let mut answer = None;
         while answer.is_none() {
@@ -233,10 +211,7 @@ impl Socket {
     }
 
     /// Requests one object. Returns `None` if the reply cannot be parsed.
-    pub(super) fn get<I>(&mut self, what: &str, message: I) -> Result<Option<I>, NetlinkError>
-    where
-        I: NetlinkSerializable + NetlinkDeserializable + Into<NetlinkPayload<I>>,
-    {
+    pub(super) fn get<I: Request + Reply>(&mut self, what: &str, message: I) -> Result<Option<I>, NetlinkError> {
         let seq = self.submit(what, message, NLM_F_REQUEST | NLM_F_ACK)?;
         let found = self.collect(what, seq, |message| message.value().into_iter().collect())?;
         Ok(found.and_then(|mut found| found.pop()))
@@ -246,10 +221,7 @@ impl Socket {
     ///
     /// # Errors
     /// When the kernel refuses, or changes keep interrupting the listing.
-    pub fn dump<I>(&mut self, what: &str, message: &I) -> Result<Vec<I>, NetlinkError>
-    where
-        I: NetlinkSerializable + NetlinkDeserializable + Clone + Into<NetlinkPayload<I>>,
-    {
+    pub fn dump<I: Request + Reply + Clone>(&mut self, what: &str, message: &I) -> Result<Vec<I>, NetlinkError> {
         self.dump_as(what, message, |message| message.value().into_iter().collect())
     }
 
@@ -257,15 +229,12 @@ impl Socket {
     ///
     /// # Errors
     /// As [`Socket::dump`].
-    pub fn dump_as<I, T>(
+    pub fn dump_as<I: Request + Clone, T>(
         &mut self,
         what: &str,
         message: &I,
         read: impl Fn(&KernelMessage<'_>) -> Vec<T>,
-    ) -> Result<Vec<T>, NetlinkError>
-    where
-        I: NetlinkSerializable + Clone + Into<NetlinkPayload<I>>,
-    {
+    ) -> Result<Vec<T>, NetlinkError> {
         for _ in 0..DUMP_ATTEMPTS_MAX {
             let seq = self.submit(what, message.clone(), NLM_F_REQUEST | NLM_F_DUMP)?;
             if let Some(found) = self.collect(what, seq, &read)? {
@@ -315,14 +284,11 @@ impl Socket {
         Ok((!interrupted).then_some(found))
     }
 
-    fn submit<I: NetlinkSerializable + Into<NetlinkPayload<I>>>(
-        &mut self,
-        what: &str,
-        message: I,
-        flags: u16,
-    ) -> Result<u32, NetlinkError> {
+    fn submit<I: Request>(&mut self, what: &str, message: I, flags: u16) -> Result<u32, NetlinkError> {
         let seq = self.take_seqs(1);
-        let bytes = encode(message, flags, seq);
+        let bytes = message
+            .encode(flags, seq)
+            .map_err(|e| NetlinkError::Malformed { what: what.into(), why: e.to_string() })?;
         self.send(what, &bytes)?;
         Ok(seq)
     }
@@ -338,18 +304,6 @@ fn enlarge(raw: &RawSocket) {
     }
 }
 
-/// A message with its header, as bytes.
-pub fn encode<I: NetlinkSerializable + Into<NetlinkPayload<I>>>(message: I, flags: u16, seq: u32) -> Vec<u8> {
-    let mut header = NetlinkHeader::default();
-    header.flags = flags;
-    header.sequence_number = seq;
-    let mut packet = NetlinkMessage::new(header, message.into());
-    packet.finalize();
-    let mut bytes = vec![0; packet.buffer_len()];
-    packet.serialize(&mut bytes);
-    bytes
-}
-
 /// Calls `each` for every message of a datagram.
 ///
 /// # Errors
@@ -360,15 +314,15 @@ pub fn messages(
     mut each: impl FnMut(KernelMessage<'_>) -> Result<(), NetlinkError>,
 ) -> Result<(), NetlinkError> {
     while !rest.is_empty() {
-        let packet = NetlinkBuffer::new_checked(rest)
-            .map_err(|e| NetlinkError::Malformed { what: what.into(), why: e.to_string() })?;
+        let packet =
+            NetlinkBuffer::new(rest).map_err(|e| NetlinkError::Malformed { what: what.into(), why: e.to_string() })?;
         let length = packet.length() as usize;
         each(KernelMessage {
             kind: packet.message_type(),
             flags: packet.flags(),
             seq: packet.sequence_number(),
             port: packet.port_number(),
-            payload: &rest[HEADER_BYTES..length],
+            payload: &rest[NetlinkHeader::LEN..length],
         })?;
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }

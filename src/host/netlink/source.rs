@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHopFlags, RouteProtocol, RouteScope,
-    RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopAttribute,
+    RouteNextHopFlags, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
@@ -74,7 +74,7 @@ impl NextHop {
             RouteAttribute::MultiPath(hops) => hops.as_slice(),
             _ => &[],
         });
-        gateway_in(&self.attributes).into_iter().chain(paths.filter_map(|hop| gateway_in(&hop.attributes))).collect()
+        gateway_in(&self.attributes).into_iter().chain(paths.filter_map(gateway_of)).collect()
     }
 
     #[cfg(test)]
@@ -88,6 +88,13 @@ impl NextHop {
 fn gateway_in(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     attributes.iter().find_map(|attribute| match attribute {
         RouteAttribute::Gateway(address) => ip_of(address),
+        _ => None,
+    })
+}
+
+fn gateway_of(hop: &RouteNextHop) -> Option<IpAddr> {
+    hop.attributes.iter().find_map(|attribute| match attribute {
+        RouteNextHopAttribute::Gateway(address) => ip_of(address),
         _ => None,
     })
 }
@@ -120,7 +127,7 @@ impl TableRoute {
                 RouteAttribute::MultiPath(mut hops) => {
                     // The other flags describe the link's state, and the kernel refuses them in a request.
                     for hop in &mut hops {
-                        hop.flags &= RouteNextHopFlags::Onlink;
+                        hop.flags &= RouteNextHopFlags::OnLink;
                     }
                     attributes.push(RouteAttribute::MultiPath(hops));
                 }
@@ -137,7 +144,7 @@ impl TableRoute {
         if table != wanted_table || is_special || is_unusable(&header, table) {
             return None;
         }
-        let next_hop = NextHop { scope: header.scope, flags: header.flags & RouteFlags::Onlink, attributes };
+        let next_hop = NextHop { scope: header.scope, flags: header.flags & RouteFlags::OnLink, attributes };
         let next_hop = (header.kind == RouteType::Unicast).then_some(next_hop);
         Some(Self { to: IpNet::new(to, header.destination_prefix_length).ok()?, metric, source, next_hop })
     }
@@ -148,7 +155,7 @@ impl TableRoute {
         message.header.address_family = family_of(self.to.addr());
         message.header.destination_prefix_length = self.to.prefix_len();
         message.header.protocol = RouteProtocol::Other(PROTOCOL);
-        message.header.scope = RouteScope::NoWhere;
+        message.header.scope = RouteScope::Nowhere;
         message.header.kind = RouteType::Unspec;
         message.attributes = vec![
             RouteAttribute::Table(SOURCE_TABLE),
@@ -233,7 +240,7 @@ impl Route {
         for port in STORAGE_PORTS {
             let mut rule = rule(family, MAIN_TABLE);
             rule.attributes.push(RuleAttribute::IpProtocol(IpProtocol::Tcp));
-            rule.attributes.push(RuleAttribute::DestinationPortRange(RulePortRange { start: port, end: port }));
+            rule.attributes.push(RuleAttribute::DestinationPortRange(RulePortRange::new(port, port)));
             is_out_of_order |= self.add_rule(rule)?;
         }
         // Rules of one priority apply in the order in which they were added.
@@ -283,7 +290,7 @@ fn rule(family: AddressFamily, table: u32) -> RuleMessage {
     rule.attributes = vec![
         RuleAttribute::Priority(PRIORITY),
         RuleAttribute::Table(table),
-        RuleAttribute::Iifname("lo".to_owned()),
+        RuleAttribute::IifName("lo".to_owned()),
         RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL)),
     ];
     if family == AddressFamily::Inet {

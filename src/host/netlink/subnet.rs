@@ -76,14 +76,11 @@ impl SubnetRoute {
             IpAddr::V6(_) => (AddressFamily::Inet6, RouteScope::Universe),
         };
         let mut message = RouteMessage::default();
-        message.header = RouteHeader {
-            address_family: family,
-            destination_prefix_length: prefix,
-            protocol: RouteProtocol::Other(PROTOCOL),
-            scope,
-            kind,
-            ..RouteHeader::default()
-        };
+        message.header.address_family = family;
+        message.header.destination_prefix_length = prefix;
+        message.header.protocol = RouteProtocol::Other(PROTOCOL);
+        message.header.scope = scope;
+        message.header.kind = kind;
         message.attributes = vec![
             RouteAttribute::Table(self.table.unwrap_or(RouteHeader::RT_TABLE_MAIN.into())),
             RouteAttribute::Destination(to.into()),

@@ -147,10 +147,13 @@ fn filter(own_port: u32) -> Vec<SockFilter> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use netlink_packet_route::link::LinkMessage;
 
     use super::*;
-    use crate::host::netlink::socket::{encode, messages};
+    use crate::host::netlink::socket::messages;
+    use crate::host::netlink::wire::Request as _;
 
     /// Parses a notification about the link `eth0`.
     fn parsed(
@@ -163,7 +166,7 @@ mod tests {
         link.attributes = vec![LinkAttribute::IfName("eth0".into())];
         link.attributes.extend(event.map(LinkAttribute::Event));
         let mut change = None;
-        messages(&encode(make(link), 0, 0), "test", |message| {
+        messages(&make(link).encode(0, 0).unwrap(), "test", |message| {
             change = change_of(&message);
             Ok(())
         })
@@ -182,10 +185,10 @@ mod tests {
     #[test]
     fn bond_failover_and_vm_migration_are_reported_as_moves() {
         let of = |event| parsed(RouteNetlinkMessage::NewLink, AddressFamily::Unspec, event);
-        assert!(matches!(of(None), Some(Change::Link(_))));
-        assert!(matches!(of(Some(LinkEvent::Features)), Some(Change::Link(_))));
+        assert_matches!(of(None), Some(Change::Link(_)));
+        assert_matches!(of(Some(LinkEvent::Features)), Some(Change::Link(_)));
         for event in [LinkEvent::BondingFailover, LinkEvent::NotifyPeers] {
-            assert!(matches!(of(Some(event)), Some(Change::Moved(_))), "{event:?}");
+            assert_matches!(of(Some(event)), Some(Change::Moved(_)), "{event:?}");
         }
     }
 }

@@ -5,11 +5,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
-use netlink_sys::protocols::NETLINK_KOBJECT_UEVENT;
 use netlink_sys::{Socket, SocketAddr};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
@@ -199,8 +198,8 @@ fn failed(why: &str) -> PrFault {
 }
 
 fn events() -> io::Result<Socket> {
-    let mut events = Socket::new(NETLINK_KOBJECT_UEVENT)?;
-    events.set_non_blocking(true)?;
+    let events = Socket::new(libc::NETLINK_KOBJECT_UEVENT)?;
+    events.set_nonblocking(true)?;
     events.bind(&SocketAddr::new(0, KERNEL_EVENTS))?;
     Ok(events)
 }
@@ -212,11 +211,9 @@ fn wait(events: Option<&Socket>, pause: Duration) {
         let _ = poll(&mut [], pause);
         return;
     };
-    // SAFETY: the socket outlives the call.
-    let fd = unsafe { BorrowedFd::borrow_raw(events.as_raw_fd()) };
-    let _ = poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], pause);
+    let _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], pause);
     // The contents do not matter, because all paths are checked.
-    while events.recv_from(&mut Vec::with_capacity(EVENT_BYTES), 0).is_ok() {}
+    while events.recv(&mut [0; EVENT_BYTES], 0).is_ok() {}
 }
 
 fn identity_of(number: DeviceNumber) -> Option<Identity> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 
 use super::disk::{Disk, Part, settle, sync_directory};
 use super::identity::FILE_MODE;
@@ -123,26 +123,26 @@ impl std::fmt::Debug for WatchedFile {
 }
 
 impl StorageBackend for WatchedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.file.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.disk.admit(Part::Log, 0)?;
-        self.file.set_len(len)
+        Ok(self.file.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.disk.keep(&mut || self.disk.sync(Part::Log, &self.file))
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.disk.keep(&mut || self.disk.sync(Part::Log, &self.file))?)
     }
 
-    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
         self.disk.admit(Part::Log, bytes.len())?;
-        self.file.write_all_at(bytes, offset)
+        Ok(self.file.write_all_at(bytes, offset)?)
     }
 }
 

@@ -7,8 +7,9 @@ use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use netlink_packet_sock_diag::SockDiagMessage;
 use pkgctl::host::netlink::nft::watch::concerns_us;
-use pkgctl::host::netlink::socket::{encode, messages};
+use pkgctl::host::netlink::socket::messages;
 use pkgctl::host::netlink::watch::change_of;
+use pkgctl::host::netlink::wire::Request as _;
 use pkgctl::host::tap::Mac;
 use pkgctl::host::{arp, nd};
 
@@ -34,8 +35,8 @@ pub fn netlink_seeds() -> Vec<Vec<u8>> {
     let mut address = AddressMessage::default();
     address.header.prefix_len = 24;
     address.attributes = vec![AddressAttribute::Local([10, 0, 0, 1].into())];
-    let link = |new: fn(LinkMessage) -> RouteNetlinkMessage| encode(new(link.clone()), 0, 1);
-    let address = |new: fn(AddressMessage) -> RouteNetlinkMessage| encode(new(address.clone()), 0, 1);
+    let link = |new: fn(LinkMessage) -> RouteNetlinkMessage| new(link.clone()).encode(0, 1).unwrap();
+    let address = |new: fn(AddressMessage) -> RouteNetlinkMessage| new(address.clone()).encode(0, 1).unwrap();
     let all = [
         link(RouteNetlinkMessage::NewLink),
         link(RouteNetlinkMessage::DelLink),

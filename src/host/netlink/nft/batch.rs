@@ -13,7 +13,8 @@ use nix::errno::Errno;
 use super::Shape;
 use super::family::{self, Kernel};
 use crate::host::netlink::NetlinkError;
-use crate::host::netlink::socket::{KernelMessage, Protocol, Socket, encode};
+use crate::host::netlink::socket::{KernelMessage, Protocol, Socket};
+use crate::host::netlink::wire::Request as _;
 
 /// The subsystem ID in a batch's begin and end messages.
 const NFTABLES_SUBSYSTEM: u16 = 10;
@@ -99,7 +100,8 @@ struct Encoded {
 
 impl Encoded {
     fn of(step: &Step) -> Self {
-        Self { what: step.what, bytes: encode(step.message.clone(), NLM_F_REQUEST | step.flags, 0) }
+        let Ok(bytes) = step.message.clone().encode(NLM_F_REQUEST | step.flags, 0);
+        Self { what: step.what, bytes }
     }
 }
 
@@ -291,7 +293,8 @@ fn created_table(message: &KernelMessage<'_>) -> Option<(u8, u64)> {
 /// The first or last message of a transaction.
 fn delimiter(message: ControlMessage, seq: u32) -> Vec<u8> {
     let header = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, NFTABLES_SUBSYSTEM);
-    encode(NetfilterMessage::new(header, message), NLM_F_REQUEST, seq)
+    let Ok(bytes) = NetfilterMessage::new(header, message).encode(NLM_F_REQUEST, seq);
+    bytes
 }
 
 #[cfg(test)]

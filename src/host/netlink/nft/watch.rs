@@ -103,8 +103,9 @@ pub fn concerns_us(message: &KernelMessage<'_>) -> bool {
         return false;
     }
     let attributes = message.payload.get(FAMILY_HEADER_BYTES..).unwrap_or_default();
-    NlasIterator::new(attributes).flatten().any(|attribute| {
-        attribute.kind() == TABLE_NAME && attribute.value().strip_suffix(&[0]) == Some(TABLE.as_bytes())
+    let Ok(mut attributes) = NlasIterator::new(attributes) else { return false };
+    attributes.any(|attribute| {
+        attribute.kind_bare() == TABLE_NAME && attribute.value().strip_suffix(&[0]) == Some(TABLE.as_bytes())
     })
 }
 
