@@ -156,7 +156,7 @@ fn length(path: &Path) -> u64 {
 /// A power failure may have truncated the last line.
 fn ends_with_newline(path: &Path) -> bool {
     let Ok(mut file) = fs::File::open(path) else { return true };
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     let _ = file.seek(SeekFrom::End(-1)).and_then(|_| file.read(&mut last));
     last == *b"\n"
 }

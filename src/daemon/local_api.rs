@@ -7,7 +7,7 @@ use anyhow::Result;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
@@ -64,8 +64,6 @@ async fn starting() -> ApiError {
 
 async fn dispatch(active_router: Arc<RwLock<Router>>, request: Request) -> Response {
     let router = active_router.read().unwrap_or_else(PoisonError::into_inner).clone();
-    match TowerToHyperService::new(router).call(request).await {
-        Ok(response) => response,
-        Err(never) => never.into_response(),
-    }
+    let Ok(response) = TowerToHyperService::new(router).call(request).await;
+    response
 }

@@ -84,7 +84,7 @@ fn program(path: &Path, record: &str) -> ExitCode {
 /// Writes increasing numbers regardless of errors, and records each result as `ok NUMBER` or `error ERRNO NUMBER`.
 fn rogue(record: &str, mut write: impl FnMut(u64) -> Result<()>) -> ExitCode {
     let mut record = Record::append(record);
-    for number in 1.. {
+    for number in 1..=u64::MAX {
         match write(number) {
             Ok(()) => record.line(format_args!("ok {number}")),
             Err(e) => record.line(format_args!("error {} {number}", e.raw_os_error().unwrap_or(0))),

@@ -89,7 +89,8 @@ fn number(bytes: &[u8]) -> u64 {
 
 fn read_keys(answer: &[u8]) -> Vec<ReservationKey> {
     let list = &answer[HEADER_BYTES..HEADER_BYTES + additional_length(answer)];
-    list.chunks_exact(size_of::<u64>()).map(|key| ReservationKey(number(key))).collect()
+    let (keys, _) = list.as_chunks();
+    keys.iter().map(|key| ReservationKey(u64::from_be_bytes(*key))).collect()
 }
 
 fn read_reservation(answer: &[u8]) -> Result<Option<Reservation>, PrFault> {
@@ -194,7 +195,7 @@ fn query_once(device: &File, what: &'static str, action: u8, answer: &mut [u8]) 
 }
 
 fn is_nvme(device: &File) -> bool {
-    let number = device.metadata().map(|file| file.rdev()).unwrap_or_default();
+    let number = device.metadata().map_or_default(|file| file.rdev());
     let link = format!("/sys/dev/block/{}:{}", major(number), minor(number));
     fs::read_link(link).is_ok_and(|path| path.to_string_lossy().contains("/nvme"))
 }

@@ -118,8 +118,8 @@ fn become_leash(whose: &str, parent: Pid, control: &OwnedFd, exec: &OwnedFd) -> 
     show_words(&["pkgctl", "leash", whose]);
     let ready = dup2_stdin(control).and_then(|()| dup2_stdout(exec));
     if ready.is_ok() {
-        // The leash needs no deadline of its own, because it dies with the fork server.
-        leash::run(&[whose.into(), parent.to_string().into(), BootTime::NEVER.0.to_string().into()]);
+        // The leash needs no deadline of its own, because it dies with the fork server. It returns only on failure.
+        let _ = leash::run(&[whose.into(), parent.to_string().into(), BootTime::NEVER.0.to_string().into()]);
     }
     // SAFETY: exits without running the fork server's destructors or exit handlers.
     unsafe { libc::_exit(1) }

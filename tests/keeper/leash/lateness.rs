@@ -39,7 +39,8 @@ pub fn beat() {
 
 fn beats(path: &std::path::Path) -> Vec<BootTime> {
     let bytes = fs::read(path).unwrap();
-    bytes.chunks_exact(8).map(|slot| BootTime(u64::from_le_bytes(slot.try_into().unwrap()))).collect()
+    let (slots, _) = bytes.as_chunks();
+    slots.iter().map(|slot| BootTime(u64::from_le_bytes(*slot))).collect()
 }
 
 /// Processes that keep every CPU busy, two for each.

@@ -55,7 +55,7 @@ pub(in crate::cli) async fn doctor(client: &Client, out: &Out, verb: &Doctor) ->
             .concat();
             [survey.gaps.clone(), cluster::check(survey, &probed), probed].concat()
         }
-        Err(finding) => vec![finding.clone()],
+        Err(finding) => vec![Finding::clone(finding)],
     };
     if let Some(risk) = survey.as_ref().ok().and_then(|it| virtual_machine::short_lease(client, it.cluster.profile)) {
         findings.push(Finding::advice(FindingKind::Profile, risk, virtual_machine::REMEDY));

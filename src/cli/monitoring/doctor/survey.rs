@@ -58,7 +58,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Fails only if there is no cluster to examine.
-    pub(super) async fn take(client: &Client, logs: bool) -> Result<Self, Finding> {
+    pub(super) async fn take(client: &Client, logs: bool) -> Result<Self, Box<Finding>> {
         let StatusJson { status, findings, .. } = fetch(client).await.map_err(|failed| {
             Finding::problem(
                 FindingKind::NoAgent,

@@ -168,7 +168,7 @@ pub async fn run(
     };
     let late = world.lateness(LATENESS_MAX_US);
     let begins = now() + behaviour.starts_after.as_nanos() as u64;
-    let end = match wait(&world, &machine, &leash, late, Some(begins).filter(|_| !behaviour.hangs), None).await {
+    let end = match wait(&world, &machine, &leash, late, (!behaviour.hangs).then_some(begins), None).await {
         Some(end) => end,
         None if command.is_none() || behaviour.fails => {
             tell(ProgramEvent::Failed { why: "it could not be executed".to_owned() });
