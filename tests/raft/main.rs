@@ -4,5 +4,7 @@ mod chaos;
 mod cluster;
 mod flat;
 mod power;
+#[cfg(feature = "redb")]
+mod released_redb;
 mod runtime;
 mod testbed;
