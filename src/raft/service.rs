@@ -19,10 +19,11 @@ use super::bind::wire::{Answer, Append, Appended, Ask, Asked, SnapshotPart, Snap
 use super::consensus::Consensus;
 use super::peers::{PeerCall, Peers};
 use super::propose::{Forwarded, ProposeError};
-use super::record::{LogRecord, Payload, Vote};
+use super::record::Vote;
+use super::store::level::{self, UnsupportedLevel};
 use crate::engine::codec::{decode, encode};
 use crate::engine::command::Entry;
-use crate::engine::{Command, Level, NodeId, WallMillis};
+use crate::engine::{NodeId, WallMillis};
 use crate::package::Millis;
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
@@ -48,7 +49,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         let append: Append = parse(body)?;
         check_sender(from, append.vote)?;
         self.check_can_follow()?;
-        append.entries.iter().try_for_each(readable)?;
+        append.entries.iter().try_for_each(level::check_entry).map_err(needs_upgrade)?;
         // Openraft answers heartbeats without waiting for the disk, so the leader would count this node towards quorum.
         self.inner.stall.check().map_err(|stalled| stalled.to_string())?;
         let entries: Result<Vec<_>, String> = append.entries.iter().map(entry_of).collect();
@@ -124,8 +125,10 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         if known.term > leader.term {
             return Ok(SnapshotTaken::Done(known));
         }
-        let arrived =
-            self.inner.arrivals.take::<Rt>(part).await.map_err(|e| format!("cannot receive the snapshot: {e}"))?;
+        let arrived = self.inner.arrivals.take::<Rt>(part).await.map_err(|e| match UnsupportedLevel::of(&e) {
+            Some(cause) => needs_upgrade(cause),
+            None => format!("cannot receive the snapshot: {e}"),
+        })?;
         let whole = match arrived {
             Arrived::UpTo(at) => return Ok(SnapshotTaken::Next(at)),
             Arrived::Whole(whole) => whole,
@@ -174,20 +177,9 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     decode(body).map_err(|e| e.to_string())
 }
 
-/// Rejects an entry that raises the level beyond this release's, so that replication stops before any entry that this
-/// node could misread.
-fn readable(record: &LogRecord) -> Result<(), String> {
-    match &record.payload {
-        Payload::Command(entry) => match entry.command {
-            Command::RaiseLevel { to } if to > Level::PROGRAM => {
-                let this = crate::engine::level::program_version();
-                let release = to.release();
-                Err(format!("the follower runs pkgctl {this}, but the cluster needs {release}: upgrade it"))
-            }
-            _ => Ok(()),
-        },
-        Payload::Blank | Payload::Membership(_) => Ok(()),
-    }
+/// The answer to a leader whose entries or snapshot this node could misread.
+fn needs_upgrade(cause: UnsupportedLevel) -> String {
+    format!("{cause}; upgrade the follower")
 }
 
 fn check_sender(from: NodeId, vote: Vote) -> Result<(), String> {

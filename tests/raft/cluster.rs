@@ -1,15 +1,20 @@
 //! Raft cluster scenarios. Each runs in virtual time with a seeded network, and in real time on threads.
 
+use std::assert_matches;
 use std::cell::Cell;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::testbed::{PATIENCE, Testbed};
+use crate::testbed::{Node, PATIENCE, Testbed};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Instant;
 use pkgctl::engine::kv::VALUE_MAX_BYTES;
 use pkgctl::engine::lease::{Knowledge, Learn};
-use pkgctl::engine::{FOUNDER, LogIndex, NodeId, Profile, Reply};
-use pkgctl::raft::{DiskTime, MembersError, ProposeError, ReadError, Role, Unfit};
+use pkgctl::engine::{FOUNDER, Level, LogIndex, NodeId, Profile, Reply, State, WallMillis, codec};
+use pkgctl::raft::record::{LogMark, Vote};
+use pkgctl::raft::store::snapshot::{Snapshot, SnapshotHead};
+use pkgctl::raft::wire::{Answer, SnapshotPart, SnapshotTaken};
+use pkgctl::raft::{DiskTime, MembersError, PeerCall, ProposeError, ReadError, Role, Unfit};
 use sim_runtime::SimRuntime;
 
 type RealRuntime = openraft::TokioRuntime;
@@ -54,6 +59,7 @@ on_both_runtimes!(
     losing_the_leader_loses_nothing,
     a_node_far_behind_gets_a_snapshot,
     a_large_snapshot_is_transferred_during_writes,
+    a_snapshot_of_a_higher_level_is_not_installed,
     leadership_is_handed_over,
     leadership_is_transferred_to_a_voter_that_has_just_restarted,
     a_transfer_to_an_isolated_node_does_not_block_writes_forever,
@@ -175,6 +181,34 @@ async fn a_large_snapshot_is_transferred_during_writes<Rt: AsyncRuntime>(mut tes
     testbed.all_agree().await;
 }
 
+/// Sends a snapshot of `level` to the node, as the leader n1 would, and returns the last answer.
+async fn send_snapshot<Rt: AsyncRuntime>(node: &Node<Rt>, level: Level) -> Answer<SnapshotTaken> {
+    let last = Some(LogMark { term: 1, index: 50 });
+    let state = Arc::new(State { level, applied: LogIndex(50), ..State::default() });
+    let file = codec::seal(&Snapshot { head: SnapshotHead { last, ..SnapshotHead::default() }, state });
+    let total = file.len() as u64;
+    let send = async |at, bytes| {
+        let part = SnapshotPart { vote: Vote { term: 1, node: N1, committed: true }, last, total, at, bytes };
+        let answer = node.serve(N1, PeerCall::Snapshot, codec::encode(&part), WallMillis(0)).await;
+        codec::decode::<Answer<SnapshotTaken>>(&answer).unwrap()
+    };
+    assert_matches!(send(0, file).await, Ok(SnapshotTaken::Next(at)) if at == total);
+    send(total, Vec::new()).await
+}
+
+async fn a_snapshot_of_a_higher_level_is_not_installed<Rt: AsyncRuntime>(testbed: Testbed<Rt>) {
+    let node = testbed.make(N2).await;
+    let refusal = send_snapshot(&node, Level(Level::PROGRAM.0 + 1)).await.unwrap_err();
+    assert!(refusal.ends_with("upgrade the follower"), "{refusal}");
+    assert_eq!(*node.state(), State::default());
+
+    // Nothing was stored, so the node still starts, and accepts a snapshot that it can read.
+    testbed.stop(N2).await;
+    let node = testbed.start(N2).await;
+    assert_matches!(send_snapshot(&node, Level::PROGRAM).await, Ok(SnapshotTaken::Done(_)));
+    testbed.eventually("the snapshot is installed", || node.state().level == Level::PROGRAM).await;
+}
+
 async fn leadership_is_handed_over<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
     testbed.profile = Profile::Vm;
     testbed.cluster(3).await;
@@ -185,10 +219,10 @@ async fn leadership_is_handed_over<Rt: AsyncRuntime>(mut testbed: Testbed<Rt>) {
     testbed.eventually("the target leads", || testbed.node(to).status().is_leader()).await;
     testbed.write(&leader, 5).await;
     testbed.leader().await.step_down().await.unwrap();
-    assert!(matches!(
+    assert_matches!(
         leader.transfer_leader(NodeId(8)).await,
         Err(MembersError::NotLeader { .. } | MembersError::NotVoter { .. })
-    ));
+    );
     // A write during the election may have an unknown outcome.
     let successor = testbed.leader().await.node();
     testbed
@@ -220,7 +254,7 @@ async fn a_transfer_to_an_isolated_node_does_not_block_writes_forever<Rt: AsyncR
     let isolated = if leader.node() == N3 { N2 } else { N3 };
     testbed.isolate(isolated);
     let handed = leader.transfer_leader(isolated).await;
-    assert!(matches!(handed, Err(MembersError::NotTaken { .. })), "{handed:?}");
+    assert_matches!(handed, Err(MembersError::NotTaken { .. }));
     testbed.write(&leader, 5).await;
     testbed.heal();
     testbed.all_agree().await;
@@ -260,13 +294,13 @@ async fn a_failed_sync_retires_the_node_and_the_others_continue<Rt: AsyncRuntime
     testbed.write(&leader, 10).await;
     testbed.disk(leader.node()).fail_syncs(libc::EIO);
     let failed = testbed.submit(&leader, 1, PATIENCE).await;
-    assert!(matches!(failed, Err(ProposeError::Fatal { .. } | ProposeError::Unknown { .. })), "{failed:?}");
+    assert_matches!(failed, Err(ProposeError::Fatal { .. } | ProposeError::Unknown { .. }));
     let failure = leader.failed().await;
     assert!(failure.disk && failure.why.contains("stops its packages, and kills any"), "{failure:?}");
-    assert!(matches!(leader.fit(), Err(Unfit::Failed { .. })));
+    assert_matches!(leader.fit(), Err(Unfit::Failed { .. }));
     assert_eq!(leader.status().role, Role::Down);
     assert!(leader.status().fatal.is_some());
-    assert!(matches!(leader.linearize(PATIENCE).await, Err(ReadError::Fatal { .. })));
+    assert_matches!(leader.linearize(PATIENCE).await, Err(ReadError::Fatal { .. }));
 
     testbed.disk(leader.node()).fail_syncs(0);
     let retired = testbed.submit(&leader, 1, PATIENCE).await;
@@ -328,15 +362,15 @@ async fn a_minority_refuses_writes_and_linearizable_reads<Rt: AsyncRuntime>(test
     let others: Vec<_> = testbed.up().into_iter().filter(|node| node.node() != leader.node()).collect();
     // A command forwarded to the isolated leader fails with `Unknown` as soon as a new leader is known.
     let sent = testbed.submit(&others[0], 1, PATIENCE).await;
-    assert!(matches!(sent, Ok(_) | Err(ProposeError::Unknown { .. })), "{sent:?}");
+    assert_matches!(sent, Ok(_) | Err(ProposeError::Unknown { .. }));
     let replaced = |leads: Option<(NodeId, _)>| leads.is_some_and(|(id, _)| id != leader.node());
     testbed.eventually("another one leads", || replaced(others[0].status().leader)).await;
     testbed.write(&others[0], 5).await;
     // The old leader may not know that it was replaced, but it can neither commit nor serve a linearizable read.
     let refused = testbed.submit(&leader, 1, Duration::from_millis(800)).await;
-    assert!(matches!(refused, Err(ProposeError::NoLeader { .. } | ProposeError::Unknown { .. })), "{refused:?}");
+    assert_matches!(refused, Err(ProposeError::NoLeader { .. } | ProposeError::Unknown { .. }));
     let late = leader.linearize(Duration::from_millis(800)).await;
-    assert!(matches!(late, Err(ReadError::Late { .. })), "{late:?}");
+    assert_matches!(late, Err(ReadError::Late { .. }));
     assert_eq!(leader.fit(), Ok(()), "a node that is cut off is not broken");
     testbed.heal();
     testbed.all_agree().await;
@@ -411,5 +445,5 @@ async fn the_feed_follows_the_log_across_restarts_and_snapshots<Rt: AsyncRuntime
     }
     let node = testbed.start(N1).await;
     let mut changes = node.changes();
-    assert!(matches!(changes.next().await, Some(Learn::Whole(whole)) if whole.index >= known.index));
+    assert_matches!(changes.next().await, Some(Learn::Whole(whole)) if whole.index >= known.index);
 }

@@ -42,8 +42,10 @@ impl Level {
     pub(crate) const SIXTH: Self = Self(6);
     /// Release 0.7.0: failures are recorded until their package runs again, and owners report restarts in place.
     pub(crate) const SEVENTH: Self = Self(7);
+    /// Release 0.8.0.
+    pub(crate) const EIGHTH: Self = Self(8);
     /// The level of this binary.
-    pub const PROGRAM: Self = Self::SEVENTH;
+    pub const PROGRAM: Self = Self::EIGHTH;
 
     /// Whether this is the level assumed for states and binaries that predate levels.
     pub fn is_first(&self) -> bool {
@@ -65,6 +67,7 @@ impl Level {
             Self::FIFTH => "pkgctl 0.5.0".to_owned(),
             Self::SIXTH => "pkgctl 0.6.0".to_owned(),
             Self::SEVENTH => "pkgctl 0.7.0".to_owned(),
+            Self::EIGHTH => "pkgctl 0.8.0".to_owned(),
             Self(later) => format!("the pkgctl that the other members run (level {later})"),
         }
     }

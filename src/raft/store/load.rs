@@ -12,6 +12,7 @@ use super::disk::Disk;
 use super::fault::Health;
 use super::identity::{IDENTITY_FILE, Identity, STORE_DIR, StoreLock};
 use super::key::{self, KeyMeaning};
+use super::level::{self, UnsupportedLevel};
 use super::log::{Held, LogStore};
 use super::snapshot::{Snapshot, SnapshotFiles};
 use super::tail::{Tail, TailFile};
@@ -85,6 +86,16 @@ pub enum OpenError {
         /// This build's engine.
         this: &'static str,
     },
+    /// The store is intact, but this binary has been downgraded.
+    #[error(
+        "the store in {} was written by a later release: {cause}. Nothing was changed; install the release that the \
+         other members run, or that this node ran before", .dir.display()
+    )]
+    Newer {
+        /// The state directory.
+        dir: PathBuf,
+        cause: UnsupportedLevel,
+    },
 }
 
 impl OpenError {
@@ -109,7 +120,7 @@ pub struct OpenStore<T> {
 /// Opens and verifies the store of the node that `node.json` names.
 ///
 /// # Errors
-/// When the store is missing, damaged, locked or belongs to another node.
+/// When the store is missing, damaged or locked, or belongs to another node or a later release.
 pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, OpenError> {
     if !dir.is_dir() {
         return Err(OpenError::NoNode { dir: dir.into() });
@@ -127,11 +138,13 @@ pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, O
     let (tail_file, tail) = TailFile::open(&store, disk.clone()).map_err(because("the end-of-log marker"))?;
     let table = T::open(&store, disk).map_err(because("the log"))?;
 
-    let damaged = |what: String| OpenError::Damaged { dir: dir.into(), what };
     let covered = newest.as_ref().and_then(|snapshot| snapshot.head.last);
     let mut gathered = RawContents::default();
     table.scan(&mut |key, value| gathered.take(key, value)).map_err(because("the log"))?;
-    let mut loaded = gathered.verify(identity, covered, tail).map_err(damaged)?;
+    let mut loaded = gathered.verify(identity, covered, tail).map_err(|refusal| match refusal {
+        Refusal::Damaged(what) => OpenError::Damaged { dir: dir.into(), what },
+        Refusal::Newer(cause) => OpenError::Newer { dir: dir.into(), cause },
+    })?;
 
     let (writer, queue) = Writer::new(table, tail_file, health.clone(), lock);
     queue
@@ -142,6 +155,9 @@ pub fn open<T: Table>(dir: &Path, disk: Arc<dyn Disk>) -> Result<OpenStore<T>, O
 }
 
 fn explain(dir: &Path, part: &'static str, error: &io::Error) -> OpenError {
+    if let Some(cause) = UnsupportedLevel::of(error) {
+        return OpenError::Newer { dir: dir.into(), cause };
+    }
     match error.kind() {
         io::ErrorKind::NotFound => OpenError::Lost { dir: dir.into(), what: format!("{part}: {error}") },
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
@@ -164,6 +180,18 @@ pub struct Loaded {
     pub purged: Option<LogMark>,
     /// Values of entries at or below the purge mark whose deletion was not finished.
     pub leftovers: Vec<Purged>,
+}
+
+/// Why the contents of a table are refused.
+enum Refusal {
+    Damaged(String),
+    Newer(UnsupportedLevel),
+}
+
+impl From<String> for Refusal {
+    fn from(what: String) -> Self {
+        Self::Damaged(what)
+    }
 }
 
 /// The raw, unverified contents of a table.
@@ -192,18 +220,19 @@ impl RawContents {
         }
     }
 
-    fn verify(mut self, identity: Identity, covered: Option<LogMark>, tail: Tail) -> Result<Loaded, String> {
+    fn verify(mut self, identity: Identity, covered: Option<LogMark>, tail: Tail) -> Result<Loaded, Refusal> {
         if let Some(key) = self.unknown {
-            return Err(format!("it holds an unknown key {key:?}"));
+            return Err(format!("it holds an unknown key {key:?}").into());
         }
         let about: Option<Identity> = unseal("the store's metadata", self.about.as_deref())?;
         match about {
-            None => return Err("its metadata is missing".to_owned()),
+            None => return Err("its metadata is missing".to_owned().into()),
             Some(about) if about != identity => {
                 return Err(format!(
                     "it was created for node {} of cluster {}, but {IDENTITY_FILE} names node {} of cluster {}",
                     about.node, about.cluster, identity.node, identity.cluster
-                ));
+                )
+                .into());
             }
             Some(_) => {}
         }
@@ -231,26 +260,28 @@ fn unseal<V: DeserializeOwned>(what: &str, bytes: Option<&[u8]>) -> Result<Optio
 }
 
 /// Reassembles entries from their parts and checks that they are consecutive.
-fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>)>>) -> Result<Vec<Held>, String> {
+fn decode_entries(purged: Option<LogMark>, kept: BTreeMap<u64, Vec<(u16, Vec<u8>)>>) -> Result<Vec<Held>, Refusal> {
     let mut entries: Vec<Held> = Vec::with_capacity(kept.len());
     let mut before = purged;
     for (index, parts) in kept {
         let expected = before.map_or(0, |mark| mark.index + 1);
         if index != expected {
-            return Err(format!("entries {expected} to {} are missing from its log", index - 1));
+            return Err(format!("entries {expected} to {} are missing from its log", index - 1).into());
         }
         let count = parts.len();
         if parts.iter().map(|(part, _)| usize::from(*part)).ne(0..count) {
-            return Err(format!("entry {index} is incomplete"));
+            return Err(format!("entry {index} is incomplete").into());
         }
         let bytes: Vec<u8> = parts.into_iter().flat_map(|(_, bytes)| bytes).collect();
         let record: LogRecord = codec::open(&bytes).map_err(|e| format!("entry {index}: {e}"))?;
         if record.mark.index != index {
-            return Err(format!("entry {index} is labelled as entry {}", record.mark));
+            return Err(format!("entry {index} is labelled as entry {}", record.mark).into());
         }
         if before.is_some_and(|mark| record.mark.term < mark.term) {
-            return Err(format!("entry {index} has a lower term than the previous entry"));
+            return Err(format!("entry {index} has a lower term than the previous entry").into());
         }
+        // The entries after such a one may not decode, and must not be reported as damage.
+        level::check_entry(&record).map_err(Refusal::Newer)?;
         before = Some(record.mark);
         let parts = u16::try_from(count).map_err(|_| format!("entry {index} has too many parts"))?;
         let before = entries.last().map_or(0, |held| held.upto_bytes);

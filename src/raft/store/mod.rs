@@ -4,7 +4,7 @@
 //!   implement it, and [`Chosen`] selects one.
 //! - [`log`]: the log on top of a table, with in-memory reads, group commit and background purging.
 //! - [`writer`]: performs all log writes and syncs. `tail`: an independent record of the log's end.
-//! - [`load`]: opens and verifies a store.
+//! - [`load`]: opens and verifies a store. [`level`]: refuses the data of a later release.
 //! - [`snapshot`]: snapshot files. `sealed`: their streaming encoding.
 //! - [`identity`]: `node.json`, the lock and store creation.
 //! - [`disk`]: I/O hooks. [`fault`]: permanent failure.
@@ -13,6 +13,7 @@ pub mod disk;
 pub mod fault;
 pub mod identity;
 pub mod key;
+pub mod level;
 pub mod load;
 pub mod log;
 #[cfg(feature = "redb")]

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::disk::{Disk, Part, settle, sync_directory};
 use super::fault::Health;
 use super::identity::{FILE_MODE, TEMPORARY, replace_file};
+use super::level::read_snapshot;
 use super::sealed;
 use crate::engine::State;
 use crate::raft::record::{LogMark, Membership};
@@ -124,13 +125,13 @@ impl Incoming {
     /// Syncs and decodes the completed file.
     ///
     /// # Errors
-    /// `InvalidData` if it is not a complete snapshot of a known version, or any I/O error. A failed sync fails the
-    /// store.
+    /// `InvalidData` if it is not a complete snapshot of a known version, `Unsupported` if its level is too high, or any
+    /// I/O error. A failed sync fails the store.
     pub fn finish(self) -> io::Result<SnapshotFile> {
         self.health.check()?;
         let doing = "storing a snapshot from the leader";
         self.disk.sync(Part::Snapshot, &self.file).map_err(|e| self.health.fail(doing, &e))?;
-        let Snapshot { head, state } = sealed::read(&self.file)?;
+        let Snapshot { head, state } = read_snapshot(&self.file)?;
         let file = Arc::new(self.file);
         let waits = Some(Arc::new(self.waits));
         Ok(SnapshotFile { head, bytes: self.at, file, state: Some(state), waits })
@@ -152,6 +153,7 @@ impl SnapshotFiles {
     ///
     /// # Errors
     /// `InvalidData` when the newest is damaged: the log it covers may be gone, so an older one is no substitute.
+    /// `Unsupported` when its level is too high.
     pub fn open(store: &Path, disk: Arc<dyn Disk>, health: Health) -> io::Result<(Self, Option<Snapshot>)> {
         let files = Self { dir: store.join(DIR), disk, health, newest: Arc::default(), arrivals: Arc::default() };
         for found in std::fs::read_dir(&files.dir)? {
@@ -164,7 +166,7 @@ impl SnapshotFiles {
         settle(&*files.disk, Part::Snapshot, &files.dir.join(&newest))?;
         let damaged = |what| io::Error::new(io::ErrorKind::InvalidData, format!("snapshot {newest}: {what}"));
         let file = File::open(files.dir.join(&newest))?;
-        let snapshot: Snapshot = sealed::read(&file).map_err(|e| match e.kind() {
+        let snapshot = read_snapshot(&file).map_err(|e| match e.kind() {
             io::ErrorKind::InvalidData => damaged(e.to_string()),
             _ => e,
         })?;

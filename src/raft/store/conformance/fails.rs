@@ -1,5 +1,6 @@
 //! The first disk error fails the store permanently: no later call succeeds, and no acknowledged write is lost.
 
+use std::assert_matches;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
@@ -61,7 +62,7 @@ fn a_disk_that_fails_at_creation_leaves_no_node<T: Table>() {
     let fresh = tempfile::tempdir().unwrap();
     testbed.disk.sync_error.store(libc::EIO, Ordering::Relaxed);
     let made = create::<T>(fresh.path(), IDENTITY, testbed.disk.clone());
-    assert!(matches!(made, Err(OpenError::Io { .. })), "{made:?}");
+    assert_matches!(made, Err(OpenError::Io { .. }));
     testbed.disk.sync_error.store(0, Ordering::Relaxed);
     create::<T>(fresh.path(), IDENTITY, testbed.disk.clone()).unwrap();
 }

@@ -1,7 +1,7 @@
 //! The conformance suite that every storage engine must pass.
 //!
 //! - `keeps`: acknowledged writes survive reopening.
-//! - `refuses`: a missing or damaged store is refused.
+//! - `refuses`: a missing, damaged or newer store is refused.
 //! - `fails`: the first disk error fails the store permanently.
 
 mod fails;
@@ -23,7 +23,7 @@ use super::log::LogStore;
 use super::snapshot::{Snapshot, SnapshotFiles, SnapshotHead};
 use super::writer::Done;
 use crate::engine::command::{Command, Entry};
-use crate::engine::{ClusterId, NodeId, Profile, WallMillis};
+use crate::engine::{ClusterId, NodeId, Profile, State, WallMillis};
 use crate::raft::record::{LogMark, LogRecord, Payload, Vote};
 
 /// Runs each named test of the suite on both engines.
@@ -111,10 +111,14 @@ impl<T: Table> Testbed<T> {
 
     /// Stores a snapshot that covers the log up to `last`.
     fn snapshot_at(&self, last: LogMark) {
+        self.snapshot_of(last, State::default());
+    }
+
+    fn snapshot_of(&self, last: LogMark, state: State) {
         let store = self.path().join(super::identity::STORE_DIR);
         let (files, _) = SnapshotFiles::open(&store, self.disk.clone(), Health::new(self.path())).unwrap();
         let head = SnapshotHead { last: Some(last), ..SnapshotHead::default() };
-        files.save(&Snapshot { head, state: Arc::default() }).unwrap();
+        files.save(&Snapshot { head, state: Arc::new(state) }).unwrap();
     }
 
     /// Modifies the table directly, bypassing the store.

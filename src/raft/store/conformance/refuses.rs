@@ -1,12 +1,16 @@
-//! A missing or damaged store is refused, with an error that gives the remedy.
+//! A missing, damaged or newer store is refused, with an error that gives the remedy.
 
+use std::assert_matches;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::super::identity::{IDENTITY_FILE, Identity, STORE_DIR, create};
 use super::super::load::OpenError;
 use super::super::{Table, Write, key};
 use super::{IDENTITY, Testbed, all, answered, append, close, mark, on_both, record};
-use crate::engine::NodeId;
+use crate::engine::command::{Command, Entry};
+use crate::engine::{Level, NodeId, State, WallMillis, codec};
+use crate::raft::record::{LogRecord, Payload};
 
 on_both!(
     an_open_store_is_locked,
@@ -19,6 +23,8 @@ on_both!(
     a_log_that_lost_its_end_is_refused,
     a_log_purged_beyond_its_snapshots_is_refused,
     a_flipped_bit_in_an_entry_is_refused,
+    a_snapshot_of_a_higher_level_is_refused,
+    a_log_that_reaches_a_higher_level_is_refused,
     damage_anywhere_in_the_file_is_refused_or_harmless,
 );
 
@@ -32,14 +38,14 @@ fn filled<T: Table>() -> Testbed<T> {
 
 fn damaged(error: &OpenError, what: &str) {
     let said = error.to_string();
-    assert!(matches!(error, OpenError::Damaged { .. }), "{error:?}");
+    assert_matches!(error, OpenError::Damaged { .. });
     assert!(said.contains(what) && said.contains("pkgctl cluster join"), "{said}");
 }
 
 fn an_open_store_is_locked<T: Table>() {
     let testbed = filled::<T>();
     let log = testbed.open();
-    assert!(matches!(testbed.refusal(), OpenError::Locked { .. }));
+    assert_matches!(testbed.refusal(), OpenError::Locked { .. });
     close(log);
     testbed.open();
 }
@@ -51,23 +57,23 @@ fn a_store_that_is_gone_is_not_replaced<T: Table>() {
         let aside = testbed.path().join("aside");
         std::fs::rename(store.join(part), &aside).unwrap();
         let refused = testbed.refusal();
-        assert!(matches!(refused, OpenError::Lost { .. }), "{part}: {refused:?}");
+        assert_matches!(refused, OpenError::Lost { .. }, "{part}: {refused:?}");
         std::fs::rename(&aside, store.join(part)).unwrap();
     }
     std::fs::remove_dir_all(&store).unwrap();
     let refused = testbed.refusal();
-    assert!(matches!(refused, OpenError::Lost { .. }), "{refused:?}");
+    assert_matches!(refused, OpenError::Lost { .. });
     assert!(refused.to_string().contains("pkgctl cluster join"));
     let made = create::<T>(testbed.path(), IDENTITY, testbed.disk.clone());
-    assert!(matches!(made, Err(OpenError::Exists { .. })), "{made:?}");
+    assert_matches!(made, Err(OpenError::Exists { .. }));
 }
 
 fn a_store_without_its_identity_file_is_not_replaced<T: Table>() {
     let testbed = filled::<T>();
     std::fs::remove_file(testbed.path().join(IDENTITY_FILE)).unwrap();
-    assert!(matches!(testbed.refusal(), OpenError::NoNode { .. }));
+    assert_matches!(testbed.refusal(), OpenError::NoNode { .. });
     let made = create::<T>(testbed.path(), IDENTITY, testbed.disk.clone());
-    assert!(matches!(made, Err(OpenError::Exists { .. })), "{made:?}");
+    assert_matches!(made, Err(OpenError::Exists { .. }));
 }
 
 fn a_store_made_and_never_used_is_replaced<T: Table>() {
@@ -129,6 +135,31 @@ fn a_flipped_bit_in_an_entry_is_refused<T: Table>() {
     damaged(&testbed.refusal(), "entry 20");
 }
 
+const NEXT_LEVEL: Level = Level(Level::PROGRAM.0 + 1);
+
+fn a_snapshot_of_a_higher_level_is_refused<T: Table>() {
+    let testbed = filled::<T>();
+    testbed.snapshot_of(mark(1, 20), State { level: Level::PROGRAM, ..State::default() });
+    close(testbed.open());
+    testbed.snapshot_of(mark(1, 30), State { level: NEXT_LEVEL, ..State::default() });
+    let refused = testbed.refusal();
+    assert_matches!(&refused, OpenError::Newer { cause, .. } if cause.level == NEXT_LEVEL);
+    assert!(refused.to_string().contains("install the release that the other members run"), "{refused}");
+}
+
+fn a_log_that_reaches_a_higher_level_is_refused<T: Table>() {
+    let testbed = filled::<T>();
+    let raise_level = |index, to| {
+        let entry = Entry { wall: WallMillis(1), by: "test@n1".into(), command: Command::RaiseLevel { to } };
+        testbed.tamper(&key::put(&LogRecord { mark: mark(1, index), payload: Payload::Command(Arc::new(entry)) }).0);
+    };
+    raise_level(20, Level::PROGRAM);
+    close(testbed.open());
+    raise_level(30, NEXT_LEVEL);
+    testbed.tamper(&[Write::Put(key::entry(31, 0), codec::seal(&"a command of the next level"))]);
+    assert_matches!(testbed.refusal(), OpenError::Newer { cause, .. } if cause.level == NEXT_LEVEL);
+}
+
 /// After corruption anywhere in the engine's file, the store is either refused or has all acknowledged entries.
 fn damage_anywhere_in_the_file_is_refused_or_harmless<T: Table>() {
     let testbed = filled::<T>();
@@ -156,7 +187,7 @@ fn damage_anywhere_in_the_file_is_refused_or_harmless<T: Table>() {
     assert!(refused > 5, "{refused} of about 60 damages were noticed");
 }
 
-fn all_of<T: Table>(testbed: &Testbed<T>) -> Vec<crate::raft::record::LogRecord> {
+fn all_of<T: Table>(testbed: &Testbed<T>) -> Vec<LogRecord> {
     let log = testbed.open();
     let records = all(&log);
     close(log);
