@@ -197,7 +197,7 @@ fn watchdog(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PathBuf> {
 
 /// Reads the additional addresses. A duplicate is an error, because it suggests redundancy that does not exist.
 fn links(keys: &Keys<'_>, listen: Option<SocketAddr>, report: &mut Diagnostics) -> Vec<SocketAddr> {
-    let given = keys.texts("links", LINKS, report).map(At::into_inner).unwrap_or_default();
+    let given = keys.texts("links", LINKS, report).map_or_default(At::into_inner);
     let mut links: Vec<SocketAddr> = Vec::new();
     for one in &given {
         let Some(link) = socket(one, "links", LINKS, report) else { continue };
@@ -347,7 +347,7 @@ mod tests {
         let text = include_str!("../conf/agent.toml");
         let config = Config::parse("conf/agent.toml", text).unwrap();
         assert_eq!(config.listen, Some("10.0.0.1:7420".parse().unwrap()));
-        let commented: String = text.lines().map(|l| l.strip_prefix("#= ").unwrap_or(l).to_owned() + "\n").collect();
+        let commented: String = text.lines().map(|l| l.trim_prefix("#= ").to_owned() + "\n").collect();
         let all = Config::parse("conf/agent.toml", &commented).unwrap();
         assert_eq!(all.links.len(), 1);
         assert_eq!(all.scheduling, Scheduling::Auto);

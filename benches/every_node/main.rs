@@ -91,7 +91,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
         let outages = all.iter().map(|impact| impact.outage.as_secs_f64() * 1000.0);
         figures.add("pkgctl", &format!("{fault:?}"), Unit::Milliseconds, outages);
         rows.push(row(fault, &all));
-        eprintln!("{}", rows.last().map(|row| row.join("  ")).unwrap_or_default());
+        eprintln!("{}", rows.last().map_or_default(|row| row.join("  ")));
     }
     println!();
     print_table(&["TROUBLE", "FAILED REQUESTS", "OF", "AWAY ms (MEDIAN)", "MOST"], &rows);

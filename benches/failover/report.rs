@@ -60,8 +60,7 @@ pub fn tables(all: &[Series], check: bool) -> usize {
     println!(
         "\nOutages in ms; phases are medians of the ms since the fault, by the cluster's own ledger, ANSWERING by the \
          client.\nOwn stall: the longest this machine kept the observer in any run. The program by itself: {}.",
-        all.first()
-            .map_or_else(String::new, |s| format!("start {:.1} ms, stop {:.1} ms", s.program.start, s.program.stop))
+        all.first().map_or_default(|s| format!("start {:.1} ms, stop {:.1} ms", s.program.start, s.program.stop))
     );
     let mut count = 0;
     for series in all {

@@ -27,7 +27,7 @@ impl Run {
     pub fn line(&self) -> String {
         let (verdict, good) = (&self.outcome.verdict, if self.outcome.good { "" } else { ", NOT HEALED AS IT SHOULD" });
         let (outage, stall) = (ms(verdict.outage), ms(verdict.stall));
-        let waiting = self.waiting.map_or_else(String::new, |waiting| format!("; {waiting}"));
+        let waiting = self.waiting.map_or_default(|waiting| format!("; {waiting}"));
         format!("outage {outage:.1} ms, {} probes failed, own stall {stall:.1} ms{good}{waiting}", verdict.failed)
     }
 }

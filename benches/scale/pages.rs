@@ -64,5 +64,5 @@ fn get(socket: &PathBuf, path: &str, header: &str) -> String {
     if asked.is_err() {
         std::thread::park_timeout(Duration::from_millis(100));
     }
-    String::from_utf8_lossy(&said).into_owned()
+    String::from_utf8_lossy_owned(said)
 }

@@ -34,7 +34,7 @@ impl Suspect {
 /// The end of an error message, such as `; did you mean 'web'?`. It is empty unless one known name is clearly the nearest.
 pub(crate) fn suggestion<'k>(given: &str, known: impl Iterator<Item = &'k str>) -> String {
     let known: Vec<&str> = known.collect();
-    nearest(given, &known).map(|meant| format!("; did you mean '{meant}'?")).unwrap_or_default()
+    nearest(given, &known).map_or_default(|meant| format!("; did you mean '{meant}'?"))
 }
 
 fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {

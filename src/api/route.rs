@@ -215,7 +215,7 @@ impl Route {
 
     fn matches(self, path: &str) -> bool {
         let Some((before, after)) = self.around_parameter() else { return path == self.pattern() };
-        let Some(value) = path.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)) else { return false };
+        let Some(value) = path.strip_circumfix(before, after) else { return false };
         !value.is_empty() && (self.pattern().contains("{*") || !value.contains('/'))
     }
 

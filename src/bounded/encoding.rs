@@ -77,7 +77,7 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
             text
         }
     };
-    let text = text.strip_prefix(BOM).unwrap_or(&text);
+    let text = text.trim_prefix(BOM);
     let text = text.trim_end_matches(char::from(CONTROL_Z));
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text.to_owned() })
 }

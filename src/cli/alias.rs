@@ -56,7 +56,7 @@ const RANGE: &str = "-range";
 /// Expands the aliases in a command line.
 pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut argv: Vec<OsString> = argv.into_iter().collect();
-    let called = argv.first().map(PathBuf::from).unwrap_or_default();
+    let called = argv.first().map_or_default(PathBuf::from);
     let name = called.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let spellings = match name {
         "raftdb" => return raftdb(argv),
@@ -132,7 +132,7 @@ fn add_root_of_link(called: &Path, argv: &mut Vec<OsString>) {
         let word = word.to_string_lossy();
         ["--root", "--socket", "--endpoint", "--client"].iter().any(|option| word.starts_with(option))
     };
-    let Some(dir) = called.parent().filter(|dir| !dir.as_os_str().is_empty()) else { return };
+    let Some(dir) = called.parent().filter(|dir| !dir.is_empty()) else { return };
     if argv.iter().any(selects_agent) {
         return;
     }

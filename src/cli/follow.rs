@@ -39,7 +39,7 @@ pub fn is_owned_since(view: &PackageView, index: LogIndex) -> bool {
 
 /// The owner's name, or an empty string.
 pub fn owner_name(view: &PackageView) -> String {
-    view.owner.as_ref().map(ToString::to_string).unwrap_or_default()
+    view.owner.as_ref().map_or_default(ToString::to_string)
 }
 
 /// Waits until `judge` has a verdict. The timeout is derived from the package's start and stop timeouts.
@@ -120,7 +120,7 @@ async fn watch(
 
 fn progress_line(out: &Out, view: &PackageView) -> String {
     let name = if out.names_packages() { format!("{}: ", view.name) } else { String::new() };
-    let owner = view.owner.as_ref().map(|o| format!(" on {o}")).unwrap_or_default();
+    let owner = view.owner.as_ref().map_or_default(|o| format!(" on {o}"));
     format!("  {name}{}{owner}{}", view.state.word(), reason(view))
 }
 

@@ -62,7 +62,7 @@ impl ForcedStops {
                 && let Some((resource, why)) = forced_stop(&event.why.to_string())
             {
                 seen = event.index;
-                let on = event.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+                let on = event.node.as_ref().map_or_default(|node| format!(" on {node}"));
                 out.warn(&format!("resource '{resource}' of '{package}'{on} was {}{why}", Marker::ForcedStop));
                 let package = package.clone();
                 let node = event.node.clone();

@@ -78,6 +78,8 @@ fn add_before_examples(command: Command, line: &str) -> Command {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -99,7 +101,7 @@ mod tests {
             for subcommand in grammar::command().get_subcommands().filter(|s| !s.is_hide_set()) {
                 let about = subcommand.get_about().unwrap().to_string();
                 let lines: Vec<&str> = help.lines().filter(|line| line.ends_with(&about)).collect();
-                assert!(matches!(lines[..], [line] if line.len() <= 80), "{about}: {lines:?}");
+                assert_matches!(lines[..], [line] if line.len() <= 80, "{about}: {lines:?}");
             }
         }
     }
@@ -127,7 +129,7 @@ mod tests {
 
     /// The commands in the examples of a command's help, without `pkgctl`.
     fn examples(command: &Command) -> Vec<String> {
-        let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let text = command.get_after_help().map_or_default(ToString::to_string);
         for line in text.lines() {
             assert!(line.chars().count() <= 80, "too wide for a narrow terminal: {line}");
         }

@@ -103,7 +103,7 @@ fn has_word(words: &[OsString], wanted: &str) -> bool {
 /// Converts a clap error to a usage failure with the full text.
 fn usage_error(error: &clap::Error) -> Failed {
     let text = error.render().to_string();
-    Failed::usage(text.strip_prefix("error: ").unwrap_or(&text).trim_end().to_owned())
+    Failed::usage(text.trim_prefix("error: ").trim_end().to_owned())
 }
 
 /// Runs a subcommand that calls an agent, prints any failure, and returns the exit code.

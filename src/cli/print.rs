@@ -188,6 +188,8 @@ pub fn word(state: StateWord) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -202,7 +204,7 @@ mod tests {
     #[test]
     fn control_characters_in_output_are_escaped() {
         assert_eq!(readable("a\u{1b}[31m\u{7}\u{9b}2J\u{202e}é\tb\n\r"), "a^[[31m^G 2J é\tb\n^M");
-        assert!(matches!(readable("plain é"), std::borrow::Cow::Borrowed(_)));
+        assert_matches!(readable("plain é"), std::borrow::Cow::Borrowed(_));
     }
 
     #[test]

@@ -172,7 +172,7 @@ impl ClientFile {
         }
         let mut path = |key: &str, example: &str| {
             let line = format!("{key} = \"{example}\"");
-            keys.need_text(key, &line, &mut report).map(|given| dir.join(given.get_ref())).unwrap_or_default()
+            keys.need_text(key, &line, &mut report).map_or_default(|given| dir.join(given.get_ref()))
         };
         let certificate = path("certificate", "client.crt");
         let key = path("key", "client.key");
@@ -209,7 +209,7 @@ pub fn endpoint(given: &str) -> Result<String, String> {
     if let Ok(address) = given.parse::<SocketAddr>() {
         return Ok(address.to_string());
     }
-    let bare = given.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(given);
+    let bare = given.strip_circumfix('[', ']').unwrap_or(given);
     if let Ok(ip) = bare.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, PORT_DEFAULT).to_string());
     }

@@ -22,7 +22,7 @@ impl HttpOptions {
         let others = [("listen", config.listen), ("http_listen", config.http_listen)];
         let status_listen = address(keys, "status_listen", STATUS_LISTEN, &others, report);
         let mut hosts = Vec::new();
-        for given in keys.texts("http_hosts", HTTP_HOSTS, report).map(At::into_inner).unwrap_or_default() {
+        for given in keys.texts("http_hosts", HTTP_HOSTS, report).map_or_default(At::into_inner) {
             let name = given.get_ref().trim_end_matches('.');
             if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
                 let what = "'http_hosts' must list host names, without a scheme, port or wildcard";
@@ -44,8 +44,7 @@ pub(super) fn address(
 ) -> Option<SocketAddr> {
     let given = keys.text(key, example, report)?;
     let text = *given.get_ref();
-    let local =
-        || text.strip_prefix(':').unwrap_or(text).parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let local = || text.trim_prefix(':').parse::<u16>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let Ok(address) = text.parse::<SocketAddr>().or_else(|_| local()) else {
         let remedy = format!("write {example}, or just a port to listen on localhost");
         report.add(given.span(), format!("'{key}' must be an IP address with a port"), remedy);

@@ -217,7 +217,7 @@ fn event_filter(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
     let severity = severity.and_then(|word| word.parse::<Severity>().ok()).unwrap_or_default();
     let known: Vec<&str> = EVENTS.iter().map(|(what, _)| *what).collect();
     let mut events = BTreeSet::new();
-    for one in keys.texts("events", "events = [\"failed\", \"held\"]", report).map(At::into_inner).unwrap_or_default() {
+    for one in keys.texts("events", "events = [\"failed\", \"held\"]", report).map_or_default(At::into_inner) {
         if known.contains(one.get_ref()) {
             events.insert((*one.get_ref()).to_owned());
         } else {
@@ -229,7 +229,7 @@ fn event_filter(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
         }
     }
     let mut packages = BTreeSet::new();
-    for one in keys.texts("packages", "packages = [\"db\"]", report).map(At::into_inner).unwrap_or_default() {
+    for one in keys.texts("packages", "packages = [\"db\"]", report).map_or_default(At::into_inner) {
         packages.extend(crate::package::file::keys::name::<PackageName>(&one, report));
     }
     Choice { severity, events, packages }
@@ -237,6 +237,8 @@ fn event_filter(keys: &Keys<'_>, report: &mut Diagnostics) -> Choice {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::config::Config;
 
@@ -253,7 +255,7 @@ mod tests {
             ("h.example", Severity::Critical),
             "no secret in a name"
         );
-        assert!(matches!(&hook.way, Channel::Webhook { slack: true, .. }));
+        assert_matches!(&hook.way, Channel::Webhook { slack: true, .. });
     }
 
     #[test]

@@ -140,7 +140,7 @@ async fn daemon_logs(places: &Places) -> BTreeMap<String, String> {
     let window = LogWindow { offset: None, tail: Some(KEEPER_LOG_BYTES) };
     let (keeper, journal) = tokio::join!(timeout(TIMEOUT, read_log(&path, window)), timeout(TIMEOUT, journal()));
     if let Ok(Ok(part)) = keeper {
-        logs.insert("keeper".to_owned(), String::from_utf8_lossy(&part.bytes).into_owned());
+        logs.insert("keeper".to_owned(), String::from_utf8_lossy_owned(part.bytes));
     }
     logs.extend(journal.ok().flatten().map(|journal| ("journal".to_owned(), journal)));
     logs
@@ -151,7 +151,7 @@ async fn journal() -> Option<String> {
     std::env::var_os("JOURNAL_STREAM")?;
     let arguments = ["--unit=pkgctl-agent", "--unit=pkgctl-keeper", "--lines=300", "--output=short-iso-precise"];
     Some(match Command::new("journalctl").args(arguments).kill_on_drop(true).output().await {
-        Ok(output) => String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        Ok(output) => String::from_utf8_lossy_owned([output.stdout, output.stderr].concat()),
         Err(error) => format!("cannot run journalctl: {error}"),
     })
 }

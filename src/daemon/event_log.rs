@@ -28,7 +28,7 @@ fn log_one(event: &Event) {
     let kind = event.word();
     let package = event.package.as_ref().map(PackageName::as_str);
     let node = event.node.as_ref().map(NodeName::as_str);
-    let subject = package.or(node).map(|subject| format!("{subject}: ")).unwrap_or_default();
+    let subject = package.or(node).map_or_default(|subject| format!("{subject}: "));
     let why = plain_text(&event.why.to_string()).replace('\n', " ");
     let by = event.by.as_str();
     let index = event.index.0;

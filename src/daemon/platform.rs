@@ -165,7 +165,7 @@ impl Platform for HostPlatform {
     }
 
     fn user_variables(&self, user: &str) -> BTreeMap<String, String> {
-        self.users.get(user).map(|account| account.variables).unwrap_or_default()
+        self.users.get(user).map_or_default(|account| account.variables)
     }
 
     async fn resolve_user(&self, user: &str, within: Duration) -> Result<(), Trouble> {

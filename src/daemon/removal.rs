@@ -198,7 +198,7 @@ pub(super) async fn wait_until_removed<P: Platform>(agent: &Agent<P>, peers: &Tl
         index = poll_members(agent, peers) => (Removed { cluster: identity.cluster, node: me, index }, me),
     };
     let (name, by) = agent.consensus.read(|state| {
-        let name = state.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default();
+        let name = state.cluster.as_ref().map_or_default(|cluster| cluster.name.clone());
         (name, if by == me { "its own log".to_owned() } else { state.name_of(by) })
     });
     let cluster = removed.cluster;

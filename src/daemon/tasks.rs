@@ -63,6 +63,7 @@ impl Tasks {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -90,7 +91,7 @@ mod tests {
         });
         tasks.optional.join_next().await.unwrap().unwrap();
         assert_eq!(starts.load(Ordering::Relaxed), 3);
-        assert!(matches!(&warnings.all()[..], [only] if only.cause.starts_with("the agent's notifier has crashed")));
+        assert_matches!(&warnings.all()[..], [only] if only.cause.starts_with("the agent's notifier has crashed"));
         assert!(tasks.failed().now_or_never().is_none());
     }
 }

@@ -18,6 +18,7 @@ pub async fn run(agent: &str, input: &str, within: Duration, keep: Keep) -> Fenc
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 
@@ -53,7 +54,7 @@ mod tests {
     #[tokio::test]
     async fn a_missing_agent_is_absent_and_a_non_executable_one_fails() {
         assert_eq!(run("/no/such/agent", "", LONG, Keep::End).await, FenceSaid::Absent);
-        assert!(matches!(run("/etc/passwd", "", LONG, Keep::End).await, FenceSaid::Failed { .. }));
+        assert_matches!(run("/etc/passwd", "", LONG, Keep::End).await, FenceSaid::Failed { .. });
     }
 
     #[tokio::test]
@@ -105,10 +106,10 @@ mod tests {
 
     #[tokio::test]
     async fn unread_input_is_ignored_and_a_killed_agent_is_reported() {
-        assert!(matches!(
+        assert_matches!(
             run_script("exit 0", &"x=y\n".repeat(50_000), LONG, Keep::End).await,
             FenceSaid::Ran { code: 0, .. }
-        ));
+        );
         let FenceSaid::Failed { why } = run_script("kill -9 $$", "", LONG, Keep::End).await else { panic!() };
         assert!(why.contains("killed"), "{why}");
     }

@@ -75,7 +75,7 @@ fn sockets(pid: Pid) -> impl Iterator<Item = u64> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     descriptors.take(DESCRIPTORS_MAX).filter_map(|descriptor| {
         let target = fs::read_link(descriptor.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
+        target.to_str()?.strip_circumfix("socket:[", ']')?.parse().ok()
     })
 }
 

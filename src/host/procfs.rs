@@ -93,7 +93,7 @@ pub(crate) struct StatLine(pub String);
 impl StatLine {
     /// `process` is a PID or `self`.
     pub(crate) fn read(process: impl Display) -> io::Result<Self> {
-        Ok(Self(String::from_utf8_lossy(&read(process, "stat")?).into_owned()))
+        Ok(Self(String::from_utf8_lossy_owned(read(process, "stat")?)))
     }
 
     /// A field after the first, by its number in proc(5). Field 2 is the name, which can contain any character.

@@ -97,6 +97,6 @@ fn prepare(program: &str, spec: &ProgramSpec) -> Command {
 /// The process list of the keeper's unit. systemd kills everything in the agent's unit whenever the agent restarts.
 fn keeper_cgroup() -> Option<File> {
     let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let slice = own.lines().find_map(|line| line.strip_prefix("0::")?.strip_suffix("/pkgctl-agent.service"))?;
+    let slice = own.lines().find_map(|line| line.strip_circumfix("0::", "/pkgctl-agent.service"))?;
     File::options().write(true).open(format!("/sys/fs/cgroup{slice}/pkgctl-keeper.service/cgroup.procs")).ok()
 }

@@ -40,7 +40,7 @@ pub fn probed_service(line: &str) -> Option<&str> {
         _ => None,
     };
     let name = program_of(wanted?);
-    let name = name.strip_suffix(".service").unwrap_or(name);
+    let name = name.trim_suffix(".service");
     let is_alone = words.next().is_none();
     (is_alone && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.' | b'@' | b':')))
         .then_some(name)
@@ -98,7 +98,7 @@ fn parse_service_command(line: &str) -> Option<(&str, &str)> {
         [script, verb] if script.starts_with("/etc/init.d/") => (*verb, program_of(script)),
         _ => return None,
     };
-    Some((verb, unit.strip_suffix(".service").unwrap_or(unit)))
+    Some((verb, unit.trim_suffix(".service")))
 }
 
 /// The command that tests whether a systemd service is active.

@@ -165,7 +165,7 @@ impl Map {
         let now = at(COUNT).load(Ordering::Acquire);
         let kept_from = (now + 1).saturating_sub(RING as u64).max(first);
         beats.drain(..usize::try_from(kept_from - first).unwrap_or(0).min(beats.len()));
-        let node = String::from_utf8_lossy(&name).into_owned();
+        let node = String::from_utf8_lossy_owned(name);
         Some(Life { node, token: read(TOKEN), pid: read(PID), beats, forgotten: kept_from })
     }
 }

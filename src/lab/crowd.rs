@@ -210,5 +210,5 @@ impl<'l> Crowd<'l> {
 /// The CPU time of a process, including its threads that have exited.
 fn run_time(pid: i32) -> Duration {
     let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid));
-    clock.and_then(nix::time::ClockId::now).map(Duration::from).unwrap_or_default()
+    clock.and_then(nix::time::ClockId::now).map_or_default(Duration::from)
 }

@@ -45,7 +45,7 @@ fn output_of(command: &mut Command) -> io::Result<String> {
     let named = |why: String| io::Error::other(format!("{name}: {why}"));
     let output = command.output().map_err(|e| named(e.to_string()))?;
     if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        Ok(String::from_utf8_lossy_owned(output.stdout))
     } else {
         Err(named(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     }

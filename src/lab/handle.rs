@@ -148,7 +148,7 @@ impl Lab {
 
     /// Everything the node's init and command have printed so far.
     pub fn console(&self, node: &str) -> String {
-        fs::read(&self.place(node).console).map(|text| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default()
+        fs::read(&self.place(node).console).map_or_default(String::from_utf8_lossy_owned)
     }
 
     /// All incarnations of demo programs so far, with their heartbeats.
@@ -386,7 +386,7 @@ fn text(mut file: fs::File) -> String {
     use std::io::{Read, Seek, SeekFrom};
     let mut bytes = Vec::new();
     let _ = file.seek(SeekFrom::Start(0)).and_then(|_| file.read_to_end(&mut bytes));
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 /// `TMPDIR`, unless the nodes' sockets below it would exceed the 107 bytes that a socket's path may have.

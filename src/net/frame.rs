@@ -98,6 +98,8 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin), limit: usize) -> Result
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -134,12 +136,12 @@ mod tests {
     fn an_oversized_frame_is_refused_by_its_header() {
         let wire = [0xff, 0xff, 0xff, 0xff, 4];
         let refused = block(read(&mut wire.as_slice(), 64)).unwrap_err();
-        assert!(matches!(refused, FrameError::TooLarge { kind: 4, bytes: 0xffff_ffff, limit: 64 }), "{refused}");
+        assert_matches!(refused, FrameError::TooLarge { kind: 4, bytes: 0xffff_ffff, limit: 64 }, "{refused}");
     }
 
     #[test]
     fn the_end_of_a_stream_between_frames_is_no_error() {
         assert_eq!(block(read_header(&mut [].as_slice(), |_| 9)).unwrap(), None);
-        assert!(matches!(block(read_header(&mut [0].as_slice(), |_| 9)), Err(FrameError::CutOff)));
+        assert_matches!(block(read_header(&mut [0].as_slice(), |_| 9)), Err(FrameError::CutOff));
     }
 }

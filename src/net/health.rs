@@ -133,7 +133,7 @@ async fn body(mut response: Response) -> reqwest::Result<String> {
         }
     }
     body.truncate(BODY_MAX_BYTES);
-    Ok(String::from_utf8_lossy(&body).into_owned())
+    Ok(String::from_utf8_lossy_owned(body))
 }
 
 fn describe(address: SocketAddr, origin: &str, error: reqwest::Error) -> String {

@@ -52,7 +52,7 @@ pub fn is_own(ip: IpAddr) -> bool {
 
 fn means_this_machine(host: &str) -> bool {
     let local_names = ["localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"];
-    let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    let host = host.trim_suffix('.').to_ascii_lowercase();
     match host.parse::<IpAddr>() {
         Ok(ip) => ip.is_loopback() && ip != DEBIAN_HOST_ADDRESS,
         Err(_) => host.is_empty() || host.ends_with(".localhost") || local_names.contains(&host.as_str()),

@@ -163,6 +163,8 @@ impl Changes {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::SessionId;
 
@@ -175,7 +177,7 @@ mod tests {
         let feed = Feed::default();
         let applied = Arc::new(RwLock::new(AppliedState::default()));
         let mut changes = feed.subscribe(applied.clone());
-        assert!(matches!(changes.take(), Some(Learn::Whole(_))));
+        assert_matches!(changes.take(), Some(Learn::Whole(_)));
         assert_eq!(changes.take(), None);
         feed.step(LogIndex(1), &fact(1));
         feed.step(LogIndex(2), &[]);

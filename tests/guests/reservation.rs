@@ -1,5 +1,6 @@
 //! Tests the persistent reservation code of the `lun` kind against a real SCSI target.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Error;
 use std::path::Path;
@@ -53,7 +54,7 @@ pub fn run(facts: &Facts) {
     facts.shown("the keys registered are read back by SG_IO, the same by both initiators");
 
     let older = take(&mut by_b, key(2, 9), POLICY);
-    assert!(matches!(older, Err(TakeError::Newer { .. })), "{older:?}");
+    assert_matches!(older, Err(TakeError::Newer { .. }));
     facts.shown("an ownership with a smaller token takes nothing");
 
     take(&mut by_b, key(2, 11), POLICY).unwrap();
@@ -62,14 +63,14 @@ pub fn run(facts: &Facts) {
     assert_eq!((a.read(1), by_a.keys().unwrap()), (6, vec![key(2, 11).heir()]));
     facts.shown("the next ownership preempts: a descriptor that the old one has had open all along is refused (EBADE)");
 
-    assert!(matches!(by_a.unregister(0, key(1, 10)), Err(PrFault::Conflict { .. })));
+    assert_matches!(by_a.unregister(0, key(1, 10)), Err(PrFault::Conflict { .. }));
     give_up(&mut by_a, key(1, 10)).unwrap();
     assert_eq!(by_b.reservation().unwrap().map(|held| held.key), Some(key(2, 11).heir()));
     facts.shown("the old ownership can give up nothing that is the new one's");
 
     by_a.register(0, ReservationKey(0xF0)).unwrap();
     let foreign = take(&mut by_b, key(2, 12), POLICY);
-    assert!(matches!(foreign, Err(TakeError::Foreign { .. })), "{foreign:?}");
+    assert_matches!(foreign, Err(TakeError::Foreign { .. }));
     facts.shown("a LUN under a stranger's key is left alone");
     take(&mut by_b, key(2, 12), Policy { preempt_foreign: true, ..POLICY }).unwrap();
     assert!(refused(a.write(1, 7)));

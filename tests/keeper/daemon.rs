@@ -2,6 +2,7 @@
 //! Each test has its own network namespaces, because a keeper cleans up what it finds. Tests are skipped where
 //! namespaces are not permitted.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
@@ -59,10 +60,10 @@ fn a_frozen_keepers_program_dies_before_the_promise_expires_and_the_keeper_recov
         b.agent.over_session(session);
         b.voter.received();
         b.voter.ack_again();
-        assert!(matches!(
+        assert_matches!(
             b.agent.ask(Op::StartProgram { place, program: b.script("true") }),
             OperationOutcome::Refused { .. }
-        ));
+        );
 
         // A new session, superseding the old one: everything works again.
         let (next, registered) = b.log.register(1, b.agent.welcome.nonce);
@@ -118,7 +119,7 @@ fn a_keeper_whose_socket_is_removed_keeps_its_agent_and_is_found_by_the_next() {
         drop(other);
         let text = b.agent.wait_for(noted);
         assert!(text.contains("which had been removed"), "{text}");
-        assert!(matches!(b.agent.ask(Op::Announce), OperationOutcome::Ok), "the agent stays attached");
+        assert_matches!(b.agent.ask(Op::Announce), OperationOutcome::Ok, "the agent stays attached");
         let next = Agent::attach(&mut b.keeper);
         assert_eq!(next.welcome.nonce, b.agent.welcome.nonce, "the same keeper");
     });
@@ -211,7 +212,7 @@ fn a_stop_signals_first_and_kills_after_the_timeout() {
             OperationOutcome::Ok
         );
         let again = Op::StartProgram { place: stubborn, program: b.script("true") };
-        assert!(matches!(b.agent.ask(again), OperationOutcome::Refused { .. }), "rule 20");
+        assert_matches!(b.agent.ask(again), OperationOutcome::Refused { .. }, "rule 20");
     });
 }
 
@@ -497,7 +498,7 @@ fn other_keepers_are_answered_while_hundreds_of_programs_are_started_at_once() {
         for id in ids {
             ping(&socket, keeper, Nonce(id));
             let outcome = b.agent.outcome(id);
-            assert!(matches!(outcome, OperationOutcome::Started { .. }), "{outcome:?}");
+            assert_matches!(outcome, OperationOutcome::Started { .. });
         }
     });
 }
@@ -508,7 +509,7 @@ fn where_namespaces_are_denied_a_keeper_refuses_to_start_a_program() {
         let mut bench = Bench::leased();
         let (place, program) = (bench.place("program", 100), bench.script("echo started >marker"));
         let outcome = bench.agent.ask(Op::StartProgram { place, program });
-        assert!(matches!(&outcome, OperationOutcome::Failed { why } if why.contains("namespace")), "{outcome:?}");
+        assert_matches!(&outcome, OperationOutcome::Failed { why } if why.contains("namespace"));
         assert_eq!(bench.read("marker"), "");
     });
 }

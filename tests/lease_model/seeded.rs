@@ -13,7 +13,7 @@ const SEEDS_VARIABLE: &str = "PKGCTL_SIM_SEEDS";
 const MUTANT_SEEDS: u64 = 20;
 
 fn replay_of(plot: Plot, seed: u64, dropped: Option<Rule>) -> String {
-    let dropped = dropped.map(|rule| format!(":{rule:?}")).unwrap_or_default();
+    let dropped = dropped.map_or_default(|rule| format!(":{rule:?}"));
     format!("{SEED_VARIABLE}={plot:?}:{seed}{dropped} cargo test --test lease_model -- seeded::replay --nocapture")
 }
 

@@ -237,7 +237,7 @@ impl<'a> Nemesis<'a> {
             let status = self.api.status(&self.testbed.socket(node))?;
             status.cluster?.leader
         });
-        let leader = status.map(|leader| leader.as_str().to_owned()).unwrap_or_default();
+        let leader = status.map_or_default(|leader| leader.as_str().to_owned());
         self.timeline.log(format!("  the leader is {leader:?}"));
         if self.testbed.is_on(&leader) {
             self.signal(&self.processes(&leader, ProcessGroup::Agent), signal)

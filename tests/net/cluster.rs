@@ -165,7 +165,7 @@ pub async fn ask_to_join(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> 
     }});
     frame::write(stream, 0, &codec::encode(&ask)).await.unwrap();
     let (_, answer) = frame::read(stream, 1 << 16).await.unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    String::from_utf8_lossy_owned(answer)
 }
 
 /// A running listener, which stops when dropped.

@@ -1,5 +1,6 @@
 //! The API's HTTP transport, over the Unix socket and over TLS.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,12 +78,12 @@ async fn without_an_agent_the_error_says_what_to_look_at() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("api.sock");
     let missing = Endpoint::Unix(path.clone()).request("GET", "/who", None).await.unwrap_err();
-    assert!(matches!(missing, HttpError::Unreachable { .. }));
+    assert_matches!(missing, HttpError::Unreachable { .. });
     assert!(missing.to_string().contains("cannot reach the agent at"), "{missing}");
     assert!(missing.to_string().contains(&path.display().to_string()), "{missing}");
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     let dead = Endpoint::Unix(path).request("GET", "/who", None).await.unwrap_err();
-    assert!(matches!(dead, HttpError::Unreachable { .. }));
+    assert_matches!(dead, HttpError::Unreachable { .. });
 }
 
 #[tokio::test]
@@ -97,7 +98,7 @@ async fn the_outcome_is_unknown_if_the_agent_dies_during_a_request() {
     let endpoint = Endpoint::Unix(path);
     let (outcome, ()) = tokio::join!(endpoint.request("POST", "/x", None), dying);
     let lost = outcome.unwrap_err();
-    assert!(matches!(lost, HttpError::Lost { .. }), "{lost}");
+    assert_matches!(lost, HttpError::Lost { .. }, "{lost}");
     assert!(lost.to_string().contains("may or may not have been carried out"), "{lost}");
 }
 
@@ -142,7 +143,7 @@ async fn over_tls_the_router_receives_the_callers_identity() {
     let wrong = ask(cluster.node(3), Expect::Node(CLUSTER, NodeId(4))).await.unwrap_err();
     assert!(wrong.to_string().contains("not node 4"), "{wrong}");
     let stranger = ask(Cluster::new().operator("alice"), member).await.unwrap_err();
-    assert!(matches!(stranger, HttpError::Unreachable { .. }), "{stranger}");
+    assert_matches!(stranger, HttpError::Unreachable { .. }, "{stranger}");
 }
 
 #[tokio::test]

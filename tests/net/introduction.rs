@@ -1,5 +1,6 @@
 //! Introductions on a member's port, and the per-address limit that keeps one client from blocking others.
 
+use std::assert_matches;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ async fn hello(last: u8, to: SocketAddr) -> (ClientStream, ToCaller) {
 /// Receives the challenge and then stalls, which occupies a slot until the message timeout.
 async fn stalls(last: u8, to: SocketAddr) -> ClientStream {
     let (stream, answer) = hello(last, to).await;
-    assert!(matches!(answer, ToCaller::Challenge { .. }), "{answer:?}");
+    assert_matches!(answer, ToCaller::Challenge { .. });
     stream
 }
 
@@ -55,7 +56,7 @@ async fn slots_are_limited_per_address() {
         stalled.push(stalls(9, served.address).await);
     }
     let (_stream, answer) = hello(9, served.address).await;
-    assert!(matches!(answer, ToCaller::Busy {}), "{answer:?}");
+    assert_matches!(answer, ToCaller::Busy {});
     ask_for_token(from(8, served.address), &secret(9)).await.expect("another address is served meanwhile");
     // A client that gets `Busy` retries until a slot is free.
     ask_for_token(from(9, served.address), &secret(9)).await.expect("it is served in its turn");
@@ -95,7 +96,7 @@ async fn without_a_secret_introductions_occupy_no_slots() {
 #[tokio::test]
 async fn a_member_without_a_secret_suggests_a_join_token() {
     let refused = ask_for_token(from(9, member(None).address), &secret(9)).await.unwrap_err();
-    assert!(matches!(&refused, IntroductionError::Refused { why, .. } if why.contains("cluster token")), "{refused}");
+    assert_matches!(&refused, IntroductionError::Refused { why, .. } if why.contains("cluster token"), "{refused}");
 }
 
 #[tokio::test]
@@ -108,8 +109,8 @@ async fn another_service_is_distinguished_from_a_closed_port() {
         stream
     });
     let refused = ask_for_token(from(1, address), &secret(9)).await.unwrap_err();
-    assert!(matches!(refused, IntroductionError::NotOurs { .. }), "{refused}");
+    assert_matches!(refused, IntroductionError::NotOurs { .. }, "{refused}");
     speaking.await.unwrap();
     let gone = ask_for_token(from(1, address), &secret(9)).await.unwrap_err();
-    assert!(matches!(gone, IntroductionError::NobodyListens { .. }), "{gone}");
+    assert_matches!(gone, IntroductionError::NobodyListens { .. }, "{gone}");
 }

@@ -1,5 +1,6 @@
 //! A node joins, over real ports.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -44,7 +45,7 @@ struct FakeMember {
 impl JoinService for FakeMember {
     async fn check(&self, token_digest: &str, _: &JoinRequest) -> Result<(), String> {
         let known = *self.digest.lock().unwrap() == token_digest;
-        known.then_some(()).ok_or_else(|| "the join token is unknown or already used".into())
+        known.ok_or_else(|| "the join token is unknown or already used".into())
     }
 
     fn keeper(&self) -> Result<KeeperPort, String> {
@@ -195,7 +196,7 @@ async fn an_unknown_secret_is_refused_with_the_members_message() {
     let fixture = fixture().await;
     let other = JoinToken::issue(fixture.token.authority, fixture.served.address);
     let refused = joiner(&other, free_address().await, String::new()).join().await.unwrap_err();
-    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("unknown or already used")), "{refused}");
+    assert_matches!(&refused, JoinError::Refused(why) if why.contains("unknown or already used"), "{refused}");
     assert!(fixture.member.admitted.lock().unwrap().is_empty());
 }
 
@@ -205,7 +206,7 @@ async fn a_tokens_secret_is_not_sent_to_another_cluster() {
     let other = fingerprint_pem(Cluster::new().authority.certificate_pem()).unwrap();
     let token = JoinToken { authority: other, ..fixture.token.clone() };
     let refused = joiner(&token, free_address().await, String::new()).join().await.unwrap_err();
-    assert!(matches!(refused, JoinError::Member { .. }), "the handshake failed, before the request");
+    assert_matches!(refused, JoinError::Member { .. }, "the handshake failed, before the request");
     assert!(refused.to_string().contains("not belong to the cluster that the join token is for"), "{refused}");
 }
 
@@ -225,7 +226,7 @@ async fn a_server_that_presents_the_ca_but_is_not_signed_by_it_is_rejected() {
     let accept = async { TlsAcceptor::from(Arc::new(config)).accept(listener.accept().await.unwrap().0).await };
     let (outcome, accepted) = tokio::join!(joiner(&token, free_address().await, String::new()).join(), accept);
     let refused = outcome.unwrap_err();
-    assert!(matches!(refused, JoinError::Member { .. }), "{refused}");
+    assert_matches!(refused, JoinError::Member { .. }, "{refused}");
     assert!(accepted.is_err(), "the joiner says nothing to it");
 }
 
@@ -235,7 +236,7 @@ async fn a_response_with_a_different_ca_is_rejected() {
     *fixture.member.shown.lock().unwrap() = Cluster::new().authority.certificate_pem().to_owned();
     let csr = PrivateKey::generate().request();
     let refused = joiner(&fixture.token, free_address().await, csr).join().await.unwrap_err();
-    assert!(matches!(&refused, JoinError::Answer(why) if why.contains("its CA does not match")), "{refused}");
+    assert_matches!(&refused, JoinError::Answer(why) if why.contains("its CA does not match"), "{refused}");
 }
 
 #[tokio::test]
@@ -252,7 +253,7 @@ async fn a_keeper_that_cannot_be_reached_keeps_the_node_out() {
 async fn a_bad_certificate_request_is_refused_with_a_reason() {
     let fixture = fixture().await;
     let refused = joiner(&fixture.token, free_address().await, "rubbish".into()).join().await.unwrap_err();
-    assert!(matches!(&refused, JoinError::Refused(why) if why.contains("certificate request")), "{refused}");
+    assert_matches!(&refused, JoinError::Refused(why) if why.contains("certificate request"), "{refused}");
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Calls between members.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -327,7 +328,7 @@ async fn a_connection_lost_during_a_call_is_reported_as_broken() {
         tokio::spawn(async move { caller.call(NodeId(2), address, PeerCall::Propose, b"hold".to_vec(), LONG).await });
     served.echo.until_held(1).await;
     served.stop().await;
-    assert!(matches!(call.await.unwrap(), Err(PeerError::Broken { node: NodeId(2), .. })));
+    assert_matches!(call.await.unwrap(), Err(PeerError::Broken { node: NodeId(2), .. }));
 }
 
 #[tokio::test]
@@ -384,7 +385,7 @@ async fn invalid_frames_are_refused_with_a_reason() {
         let mut answer = Vec::new();
         // The stream may end with or without close_notify. Only the reason matters.
         let _ = stream.read_to_end(&mut answer).await;
-        let answer = String::from_utf8_lossy(&answer).into_owned();
+        let answer = String::from_utf8_lossy_owned(answer);
         assert!(answer.contains(expected), "{answer}");
     }
 }

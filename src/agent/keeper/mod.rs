@@ -267,7 +267,7 @@ impl<P: Platform> KeeperConnection<P> {
     pub(crate) fn local(&self) -> Local {
         let now = self.cx.now();
         let keeper = self.present();
-        let mut lease = keeper.map(|keeper| keeper.lease.clone()).unwrap_or_default();
+        let mut lease = keeper.map_or_default(|keeper| keeper.lease.clone());
         // A frozen keeper cannot report that its lease has expired.
         if now.since(self.last_message) > lease.left.duration() + SILENCE_MAX {
             lease.left = Millis(0);

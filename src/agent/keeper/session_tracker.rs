@@ -126,7 +126,7 @@ impl SessionTracker {
 
     /// How long this node has been without a lease: no majority of voters answers its keeper.
     pub(crate) fn without_lease(&self, now: VoterTime) -> Duration {
-        self.leaseless_since.map(|since| now.since(since)).unwrap_or_default()
+        self.leaseless_since.map_or_default(|since| now.since(since))
     }
 
     /// Whether the registration backoff has elapsed. Without it, an unreachable node would flood the log with sessions.

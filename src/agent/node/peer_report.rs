@@ -142,7 +142,7 @@ pub(in crate::agent) async fn any_answers<P: Platform>(platform: &P, neighbours:
         pings.extend(neighbours.iter().map(|address| {
             async move {
                 P::Rt::sleep(delay).await;
-                platform.ping(*address).await.then_some(()).ok_or(())
+                platform.ping(*address).await.ok_or(())
             }
             .boxed()
         }));

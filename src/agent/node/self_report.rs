@@ -133,6 +133,8 @@ pub(crate) fn have_keys(state: &State, me: NodeId, nonce: Nonce, lease: &LeaseVi
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::Level;
     use crate::engine::apply;
@@ -185,7 +187,7 @@ pub(crate) mod tests {
         assert_eq!(settle(&mut state, None), None);
         assert_eq!(settle(&mut state, armed.clone()), armed);
         let long = Watchdog::Unusable { why: "no ".repeat(TEXT_MAX_BYTES) };
-        assert!(matches!(settle(&mut state, Some(long)), Some(Watchdog::Unusable { .. })));
+        assert_matches!(settle(&mut state, Some(long)), Some(Watchdog::Unusable { .. }));
         assert_eq!(settle(&mut state, None), None);
     }
 

@@ -64,6 +64,8 @@ fn is_up(entry: &PackageEntry, owner: &Ownership) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::Reply;
     use crate::engine::apply::tests::Log;
@@ -101,7 +103,7 @@ mod tests {
     #[test]
     fn switchover_skips_the_address_check_once() {
         let (mut log, token, mut handovers) = moving(ResourceState::Up);
-        assert!(matches!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Token(_)));
+        assert_matches!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Token(_));
         handovers.update(&log.state, log.nodes[1], &Changed::ALL, at(0));
         assert!(handovers.take(&p1(), at(999)));
         log.up(2);

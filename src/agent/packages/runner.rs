@@ -56,7 +56,7 @@ impl Runner {
     pub(super) fn set_duty(&mut self, duty: Duty, grounds: Option<Grounds>, was_handed_over: bool, now: VoterTime) {
         self.learn(&duty, was_handed_over, now);
         self.grounds = grounds;
-        self.supervisor.set_stage(grounds.map(Grounds::stage).unwrap_or_default());
+        self.supervisor.set_stage(grounds.map_or_default(Grounds::stage));
         self.supervisor.set_can_return(grounds.is_some_and(|grounds| grounds.can_return));
         self.supervisor.handle(Input::Duty(duty), now);
     }

@@ -135,7 +135,7 @@ impl<P: Platform> Agent<P> {
     async fn log_tail(&self, package: &PackageName, tail: u64) -> String {
         let path = self.platform.log_file(package);
         let log = match self.masked_log(package, LogWindow { offset: None, tail: Some(tail) }).await {
-            Ok(part) => String::from_utf8_lossy(&part.bytes).into_owned(),
+            Ok(part) => String::from_utf8_lossy_owned(part.bytes),
             Err(error) => return format!("cannot read {path}: {error}"),
         };
         match self.consensus.read(|state| redefined_at(state, package)) {

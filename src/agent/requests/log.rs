@@ -45,7 +45,7 @@ impl<P: Platform> Agent<P> {
         }
         let redactor = self.log_redactor(package).await;
         for entry in &mut part.entries {
-            *entry = String::from_utf8_lossy(&redactor.mask(entry.as_bytes(), 0..entry.len())).into_owned();
+            *entry = String::from_utf8_lossy_owned(redactor.mask(entry.as_bytes(), 0..entry.len()));
         }
         Ok(part)
     }

@@ -54,7 +54,7 @@ impl<S: Send + Sync> FromRequestParts<S> for PathName {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let bad = |why: String| ApiError::bad_request(format!("invalid request path: {why}"));
         let params = RawPathParams::from_request_parts(parts, state).await.map_err(|e| bad(e.to_string()))?;
-        Ok(Self(params.iter().next().map(|(_, name)| name.to_owned()).unwrap_or_default()))
+        Ok(Self(params.iter().next().map_or_default(|(_, name)| name.to_owned())))
     }
 }
 

@@ -84,7 +84,7 @@ pub async fn metrics<D: Backend>(
 
 /// A registry that labels every metric with the cluster name, because one Prometheus may scrape several clusters.
 fn registry(prefix: &str, overview: &Overview) -> Registry {
-    let name = overview.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default();
+    let name = overview.cluster.as_ref().map_or_default(|cluster| cluster.name.clone());
     Registry::with_prefix_and_labels(prefix, [("cluster".into(), name.into())].into_iter())
 }
 

@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn the_web_ui_removes_the_next_owner_from_a_reason() {
         let mut lines = include_str!("../page/causes.js").lines();
-        let pattern = lines.find_map(|line| line.strip_prefix("const NEXT_OWNER = /")?.strip_suffix("/;")).unwrap();
+        let pattern = lines.find_map(|line| line.strip_circumfix("const NEXT_OWNER = /", "/;")).unwrap();
         let reason = Reason::Silent { owner: "n1".parse().unwrap(), next: "n2".parse().unwrap() }.to_string();
         assert_eq!(reason, "n1 is unresponsive; n2 is the next eligible node");
         assert_eq!(Regex::new(pattern).unwrap().replace(&reason, ""), "n1 is unresponsive");

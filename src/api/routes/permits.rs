@@ -40,12 +40,11 @@ fn grant<D: Backend>(backend: &D, caller: Option<&Caller>) -> Grant {
 pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
     let granted = grant(&backend, parts.extensions.get::<Caller>());
-    let route = parts.extensions.get::<MatchedPath>().map(|path| path.as_str().to_owned()).unwrap_or_default();
+    let route = parts.extensions.get::<MatchedPath>().map_or_default(|path| path.as_str().to_owned());
     let (role, of_package) = required_role(&parts.method, &route);
     let mut refused = (granted.role < role).then(|| format!("the {} role is required", role.word()));
     if refused.is_none() && of_package && granted.role == Role::Operator && !granted.packages.is_empty() {
-        let package =
-            PathName::from_request_parts(&mut parts, &()).await.map(|PathName(name)| name).unwrap_or_default();
+        let package = PathName::from_request_parts(&mut parts, &()).await.map_or_default(|PathName(name)| name);
         let may = granted.packages.iter().any(|one| one.as_str() == package);
         refused = (!may).then(|| "your role does not cover this package".to_owned());
     }

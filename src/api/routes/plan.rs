@@ -124,12 +124,12 @@ pub async fn why<D: Backend>(State(backend): State<D>, PathName(given): PathName
         let out = |ruled: Ruled| NodeVerdict { name: ruled.name, may: false, why: ruled.obstacle.to_string() };
         let with_copy = |node: NodeVerdict| {
             let copy = Group::of(state, entry).and_then(|group| group.view(state.node_named(&node.name)?));
-            let copy = copy.map(|copy| format!(" ({})", copy.summary())).unwrap_or_default();
+            let copy = copy.map_or_default(|copy| format!(" ({})", copy.summary()));
             NodeVerdict { why: format!("{}{copy}", node.why), ..node }
         };
         let nodes = placement.candidates.into_iter().map(of).chain(placement.ruled_out.into_iter().map(out));
         let nodes = nodes.map(with_copy).collect();
-        let place = view.owner.as_ref().map_or_else(String::new, |owner| format!(" on {owner}"));
+        let place = view.owner.as_ref().map_or_default(|owner| format!(" on {owner}"));
         Some(Verdict { sentence: format!("'{package}' is {}{place}: {}", view.state.word(), view.reason), nodes })
     });
     verdict.map(Json).ok_or_else(|| Rejected::NoSuchPackage { package }.into())

@@ -128,7 +128,7 @@ impl Survey {
 
 /// The first finding that prevents a start. For a `stored` package, what its bases provide on any node does not count.
 fn first_blocker(state: &State, stored: Option<&PackageEntry>, findings: &[Finding]) -> Option<String> {
-    let provided = stored.map(|entry| state.provided_by_bases(entry)).unwrap_or_default();
+    let provided = stored.map_or_default(|entry| state.provided_by_bases(entry));
     let is_provided =
         |finding: &Finding| provided.iter().any(|need| need.resource == finding.resource && need.key == finding.key);
     findings.iter().find(|finding| finding.prevents_start && !is_provided(finding)).map(Finding::with_remedy)

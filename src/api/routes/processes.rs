@@ -94,7 +94,7 @@ fn select<'s>(
         return Ok((entry, selected));
     }
     let names: Vec<&str> = all.map(|resource| resource.name.as_str()).collect();
-    let named = wanted.map(|name| format!(" named '{name}'")).unwrap_or_default();
+    let named = wanted.map_or_default(|name| format!(" named '{name}'"));
     let choices = if names.is_empty() { String::new() } else { format!("; choose from: {}", names.join(", ")) };
     Err(ApiError::conflict(format!("package '{package}' has no resource{named} that runs processes{choices}")))
 }

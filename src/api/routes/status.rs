@@ -90,8 +90,7 @@ pub(super) fn assess(state: &ClusterState, inputs: &Inputs) -> (Status, Vec<Find
     let views = state.packages.keys().filter_map(|name| explained_view(state, name, &inputs.notes));
     let packages: Vec<_> = views.map(|view| inputs.facts.correct(&inputs.node, view)).collect();
     let mut cluster = cluster_status(state, inputs);
-    let findings =
-        cluster.as_mut().map(|cluster| health::assess(state, inputs, cluster, &packages)).unwrap_or_default();
+    let findings = cluster.as_mut().map_or_default(|cluster| health::assess(state, inputs, cluster, &packages));
     let local = inputs.local.clone();
     let node = inputs.node.clone();
     (Status { cluster, removed: None, local, node, applied: state.applied, stale: inputs.stale, packages }, findings)

@@ -54,7 +54,7 @@ pub(crate) const RELOAD_WATCH: Duration = Duration::from_secs(2);
 
 /// The longest time that reloading a resource on one node and verifying the result can take.
 pub(crate) fn reload_limit(resource: &Resource) -> Duration {
-    let last_check = resource.check.as_ref().map(|check| check.timeout.duration()).unwrap_or_default();
+    let last_check = resource.check.as_ref().map_or_default(|check| check.timeout.duration());
     resource.start_timeout.duration() * 2 + RELOAD_WATCH + last_check
 }
 

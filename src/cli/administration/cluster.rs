@@ -357,7 +357,7 @@ fn removal_step(status: Option<&Status>, name: &NodeName) -> WaitStep {
 /// A suffix for the progress line that explains why a slow membership change is waiting.
 fn waits(status: &Status) -> String {
     let waits = status.cluster.as_ref().and_then(|cluster| cluster.change_waits.as_ref());
-    waits.map(|why| format!("; {why}")).unwrap_or_default()
+    waits.map_or_default(|why| format!("; {why}"))
 }
 
 /// Waits until `node` (by default the responding node) is a voter and the previous lease set is retired. Prints each
@@ -400,7 +400,7 @@ pub(super) async fn unconfigured(client: &Client, out: &Out, failed: Failed) -> 
 
 fn join_step(status: Option<&Status>, node: Option<NodeId>) -> WaitStep {
     match status.map_or(Some("starting"), |status| pending_step(status, node.unwrap_or(status.local.node))) {
-        Some(step) => (Some(format!("{step}{}", status.map(waits).unwrap_or_default())), false),
+        Some(step) => (Some(format!("{step}{}", status.map_or_default(waits))), false),
         None => (Some("a voter with a lease".to_owned()), true),
     }
 }

@@ -261,6 +261,8 @@ async fn members_via_http(http: SocketAddr) -> Result<Option<Vec<SocketAddr>>, S
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -289,11 +291,11 @@ mod tests {
     async fn a_refused_connection_means_no_cluster_but_other_failures_are_inconclusive() {
         let (listener, closed) = port().await;
         drop(listener);
-        assert!(matches!(of(&[closed]).await, There::NoCluster(_)));
+        assert_matches!(of(&[closed]).await, There::NoCluster(_));
         // As with a frozen agent, the kernel accepts the connection but there is no response.
         let (_frozen, silent) = port().await;
-        assert!(matches!(of(&[silent]).await, There::Unclear(_)));
-        assert!(matches!(of(&[closed, silent]).await, There::Unclear(_)));
+        assert_matches!(of(&[silent]).await, There::Unclear(_));
+        assert_matches!(of(&[closed, silent]).await, There::Unclear(_));
         let (other, stranger) = port().await;
         let (gone, ends) = port().await;
         let body = "not found";
@@ -302,10 +304,10 @@ mod tests {
             () = answers(other, not_ours) => unreachable!("it goes on"),
             () = answers(gone, String::new()) => unreachable!("it goes on"),
             unclear = async { (of(&[stranger]).await, of(&[ends]).await) } => {
-                assert!(matches!(unclear, (There::Unclear(_), There::Unclear(_))), "{unclear:?}");
+                assert_matches!(unclear, (There::Unclear(_), There::Unclear(_)));
             }
         }
-        assert!(matches!(of(&[]).await, There::Unclear(_)));
+        assert_matches!(of(&[]).await, There::Unclear(_));
     }
 
     #[test]
@@ -349,7 +351,7 @@ mod tests {
         let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         tokio::select! {
             () = answers(listener, answer) => unreachable!("it goes on"),
-            none = async { of(&[address]).await } => assert!(matches!(none, There::NoCluster(_)), "{none:?}"),
+            none = async { of(&[address]).await } => assert_matches!(none, There::NoCluster(_)),
         }
     }
 }

@@ -327,7 +327,7 @@ fn evacuation_status(view: &PackageView, from: &NodeName) -> GoalStatus {
             GoalStatus::Missed(format!("package '{}' is {}", view.name, view.headline()))
         }
         StateWord::Running if view.owner.as_ref() != Some(from) => {
-            let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
+            let owner = view.owner.as_ref().map_or_default(ToString::to_string);
             GoalStatus::Reached(format!("package '{}' runs on {owner}", view.name))
         }
         // No other node can take the package: they are shutting down too, or it has failed there.

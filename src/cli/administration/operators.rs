@@ -103,7 +103,7 @@ pub(in crate::cli) async fn issue(
         None => "has this user's role; for a new user, that is the equivalent of root access on every node",
     };
     let request = ClientRequest { request: key.request(), grant };
-    let valid = options.valid_for.map(|seconds| format!("&valid_s={seconds}")).unwrap_or_default();
+    let valid = options.valid_for.map_or_default(|seconds| format!("&valid_s={seconds}"));
     let target = Route::IssueClient.of(name).query(&format!("replace={}{valid}", options.replace));
     let CertificateIssued { issued, expires, replaced, warnings } = client.call(target, &request).await?;
     if (expires.is_some(), replaced) != (options.valid_for.is_some(), options.replace) {

@@ -36,5 +36,5 @@ fn is_stopping(jobs: &str, unit: &str) -> bool {
 
 fn systemctl(arguments: &[&str]) -> String {
     let output = Command::new("systemctl").args(arguments).output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+    output.map_or_default(|output| String::from_utf8_lossy_owned(output.stdout))
 }

@@ -48,7 +48,7 @@ pub struct Exec {
 pub async fn exec(client: &Client, verb: &Exec) -> Result<(), Failed> {
     client.on_this_node("exec")?;
     let name = &verb.package;
-    let query = verb.resource.as_ref().map(|resource| format!("?resource={resource}")).unwrap_or_default();
+    let query = verb.resource.as_ref().map_or_default(|resource| format!("?resource={resource}"));
     let namespace: Namespace = client.get(Route::PackageNamespace.of(name).query(&query)).await?;
     let code = match namespace.pid {
         Some(pid) => run_inside(pid, &namespace, &verb.command)

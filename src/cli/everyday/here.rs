@@ -103,6 +103,8 @@ fn lease_problem(status: &Status) -> Option<Presence> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::api::local::Local;
     use crate::engine::state::Desired;
@@ -145,7 +147,7 @@ mod tests {
 
     #[test]
     fn only_a_running_package_under_the_current_lease_is_here() {
-        assert!(matches!(presence(|_, _, _| ()), Presence::Here));
+        assert_matches!(presence(|_, _, _| ()), Presence::Here);
         for answer in [
             presence(|_, view, _| view.state = StateWord::Starting),
             presence(|_, view, _| view.state = StateWord::Stopping),
@@ -157,13 +159,13 @@ mod tests {
             presence(|status, _, _| status.local.lease.left = Millis(0)),
             presence(|status, _, _| status.local.lease.over = true),
         ] {
-            assert!(matches!(answer, Presence::NotHere(_)), "{answer:?}");
+            assert_matches!(answer, Presence::NotHere(_));
         }
     }
 
     #[test]
     fn the_answer_is_unknown_without_a_leader_or_a_keeper() {
-        assert!(matches!(presence(|status, _, _| status.stale = true), Presence::Unknown(_)));
-        assert!(matches!(presence(|status, _, _| status.local.keeper_version = None), Presence::Unknown(_)));
+        assert_matches!(presence(|status, _, _| status.stale = true), Presence::Unknown(_));
+        assert_matches!(presence(|status, _, _| status.local.keeper_version = None), Presence::Unknown(_));
     }
 }

@@ -106,8 +106,8 @@ pub(in crate::cli) fn started(view: &PackageView) -> GoalStatus {
 
 /// The goal that the package is running.
 pub fn running(view: &PackageView) -> GoalStatus {
-    let owner = view.owner.as_ref().map(ToString::to_string).unwrap_or_default();
-    let token = view.token.map(|t| t.to_string()).unwrap_or_default();
+    let owner = view.owner.as_ref().map_or_default(ToString::to_string);
+    let token = view.token.map_or_default(|t| t.to_string());
     match view.state {
         // An every-node resource can be unhealthy on all nodes.
         StateWord::Running if view.unreached => GoalStatus::Unavailable(format!(

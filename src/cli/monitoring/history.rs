@@ -184,7 +184,7 @@ fn timeline(record: &IncidentRecord, resources: &[Resource], width: usize) -> Ve
     let downtime = match (incident.away, incident.kind) {
         (Some(downtime), _) => format!(", down for {}{}", record.qualifier(), time(downtime)),
         (None, IncidentKind::Start | IncidentKind::Stop) => {
-            incident.until.map(|until| format!(" after {}", since(incident, until))).unwrap_or_default()
+            incident.until.map_or_default(|until| format!(" after {}", since(incident, until)))
         }
         (None, _) => String::new(),
     };

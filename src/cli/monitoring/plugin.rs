@@ -88,9 +88,9 @@ pub(in crate::cli) fn report(
     let summary = match (problems.first(), package, &counts) {
         (Some(worst), _, _) => worst.message.clone(),
         (None, Some(package), _) => format!("package '{package}' is running"),
-        (None, None, counts) => counts.as_ref().map(Counts::summary).unwrap_or_default(),
+        (None, None, counts) => counts.as_ref().map_or_default(Counts::summary),
     };
-    let metrics = counts.as_ref().map(Counts::metrics).unwrap_or_default();
+    let metrics = counts.as_ref().map_or_default(Counts::metrics);
     out.say(&format!("PKGCTL {} - {}{metrics}", format!("{state:?}").to_uppercase(), one_line(&summary)));
     for problem in problems.iter().skip(1) {
         out.say(&one_line(&problem.message));

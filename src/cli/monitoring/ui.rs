@@ -189,7 +189,7 @@ fn refused(status: StatusCode, why: &str) -> Response {
 /// Forwards a request to the agent and returns the response.
 async fn forward(State(backend): State<Backend>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let path = head.uri.path_and_query().map_or_else(String::new, ToString::to_string);
+    let path = head.uri.path_and_query().map_or_default(ToString::to_string);
     if !path.starts_with(crate::api::route::PREFIX) {
         return refused(StatusCode::NOT_FOUND, "there is no such page");
     }

@@ -71,7 +71,7 @@ pub async fn drill(client: &Client, out: &Out, verb: &DrillArgs) -> Result<(), F
             detail.view.headline()
         ))
     })?;
-    let at = verb.to.as_ref().map(|to| format!("&node={to}")).unwrap_or_default();
+    let at = verb.to.as_ref().map_or_default(|to| format!("&node={to}"));
     let force = if verb.force { "&force=true" } else { "" };
     let forecast: Forecast = client.get(Route::Plan.query(&format!("move={name}{at}{force}"))).await?;
     if !verb.force {
@@ -258,7 +258,7 @@ fn text(moves: &[Incident], probe: Option<SocketAddr>, longest: Millis, target: 
         let to = one.to.as_ref().map_or("-", NodeName::as_str);
         lines.push(format!("  {}  {from} to {to}: down for {}", when(Some(one.since)), one.away.unwrap_or_default()));
         for phase in &one.phases {
-            let of = phase.resource.as_ref().map(|resource| format!("{resource} ")).unwrap_or_default();
+            let of = phase.resource.as_ref().map_or_default(|resource| format!("{resource} "));
             lines.push(format!("    {of}{}: took {}, began at +{}", phase.what.word(), phase.took, phase.began));
         }
     }

@@ -46,7 +46,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let measured: Vec<_> = nodes.iter().map(|one| (one.node.clone(), one.measured.clone())).collect();
     let cluster = client.get::<Status>(Route::Status).await?.cluster;
     let witness = cluster.iter().flat_map(|cluster| &cluster.nodes).any(|node| node.witness);
-    let advice = advise_at(cluster.as_ref().map(|cluster| cluster.level).unwrap_or_default(), witness, &measured);
+    let advice = advise_at(cluster.as_ref().map_or_default(|cluster| cluster.level), witness, &measured);
     show(out, &nodes, &advice);
     let best = advice.iter().find(|one| one.against.is_empty()).map(|one| one.profile);
     let Some(wanted) = wanted else {
@@ -132,7 +132,7 @@ async fn until_adopted(client: &Client, out: &Out, profile: Profile) -> Result<(
     let mut shown = String::new();
     loop {
         let status: Status = client.get(Route::Status).await?;
-        let nodes = status.cluster.map(|cluster| cluster.nodes).unwrap_or_default();
+        let nodes = status.cluster.map_or_default(|cluster| cluster.nodes);
         let others: Vec<String> = nodes
             .iter()
             .filter(|node| node.lease.is_some_and(|lease| lease != profile.ttl()))

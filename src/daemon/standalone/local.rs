@@ -166,7 +166,7 @@ impl Local {
 
 /// The operator must have typed the cluster's name.
 fn check_cluster_name(state: &State, typed: &str) -> Result<(), BackendError> {
-    let name = state.cluster.as_ref().map(|cluster| cluster.name.as_str()).unwrap_or_default();
+    let name = state.cluster.as_ref().map_or_default(|cluster| cluster.name.as_str());
     if typed == name {
         return Ok(());
     }
@@ -234,7 +234,7 @@ impl LocalBackend for Local {
         let others: Vec<OtherMember> = others.filter_map(|id| other(&state, *id, &responsive)).collect();
         let cluster = state.cluster.as_ref();
         Ok(StandalonePlan {
-            cluster: cluster.map(|cluster| cluster.name.clone()).unwrap_or_default(),
+            cluster: cluster.map_or_default(|cluster| cluster.name.clone()),
             id: self.agent.consensus.identity().cluster,
             node: self.agent.node_name(),
             voters: state.raft_voters.len(),
@@ -274,7 +274,7 @@ impl LocalBackend for Local {
     async fn leave_plan(&self) -> Result<LeavePlan, BackendError> {
         let (state, _, quorum_refusal) = self.check_quorum().await?;
         Ok(LeavePlan {
-            cluster: state.cluster.as_ref().map(|cluster| cluster.name.clone()).unwrap_or_default(),
+            cluster: state.cluster.as_ref().map_or_default(|cluster| cluster.name.clone()),
             id: self.agent.consensus.identity().cluster,
             node: self.agent.node_name(),
             refused: must_stay(&state, self.agent.me, quorum_refusal),

@@ -62,7 +62,7 @@ impl State {
     /// The next step. [`State::keys_wait_for`] determines whether it may be taken yet.
     pub fn key_step(&self) -> Option<KeyStep> {
         let keys = self.datagram_keys()?;
-        let newest = keys.last_key_value().map(|(id, _)| *id).unwrap_or_default();
+        let newest = keys.last_key_value().map_or_default(|(id, _)| *id);
         match (self.rotation.coming, &self.rotation.wanted) {
             (Some(id), _) => Some(KeyStep::Use { id }),
             (None, _) if keys.len() > 1 => Some(KeyStep::Drop { keep: newest }),

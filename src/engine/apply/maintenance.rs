@@ -23,7 +23,7 @@ pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result
             let has = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
             let owned = step.state.packages.iter().filter(|(_, entry)| has(entry)).map(|(package, _)| package.clone());
             let owned: BTreeSet<PackageName> = owned.collect();
-            let before = step.state.maintenance.nodes.remove(&node).map(|before| before.packages).unwrap_or_default();
+            let before = step.state.maintenance.nodes.remove(&node).map_or_default(|before| before.packages);
             let packages = before.into_iter().chain(owned).collect();
             step.state.maintenance.nodes.insert(node, NodeMaintenance { word, packages });
         }

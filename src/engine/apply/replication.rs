@@ -38,8 +38,7 @@ pub(super) fn change(
         return Ok(Reply::Done);
     }
     if let Change::ForcedStop { node, why } = change {
-        let resource =
-            group.entry.definition.replicated().map(|(resource, _)| resource.name.as_str()).unwrap_or_default();
+        let resource = group.entry.definition.replicated().map_or_default(|(resource, _)| resource.name.as_str());
         let why = format!("{resource}: {}{why}; writes that only this copy had may be lost", Marker::ForcedStop);
         step.record(NewEvent::new(EventKind::Report, why).package(package).node(step.name(*node)));
         return Ok(Reply::Done);

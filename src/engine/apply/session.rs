@@ -97,7 +97,7 @@ pub(super) fn retime(step: &mut Step, session: SessionId, ttl: Millis, after: Lo
     step.state.retimed.insert(session, step.index);
     step.fact(Fact::Registered { session, node, nonce, ttl });
     let name = step.name(node);
-    let of = name.as_ref().map(ToString::to_string).unwrap_or_default();
+    let of = name.as_ref().map_or_default(ToString::to_string);
     step.record(
         NewEvent::new(EventKind::Session, wording::lease_duration_changed(step.state.level, of, ttl)).node(name),
     );

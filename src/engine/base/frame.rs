@@ -80,6 +80,8 @@ impl Frames {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -121,6 +123,6 @@ mod tests {
         let mut frames = Frames::new(LIMIT);
         frames.push(&1001u32.to_be_bytes());
         assert_eq!(frames.pop::<String>(), Err(FrameError::TooLong { bytes: 1001, limit: LIMIT }));
-        assert!(matches!(encode(&"x".repeat(LIMIT), LIMIT), Err(FrameError::TooLong { .. })));
+        assert_matches!(encode(&"x".repeat(LIMIT), LIMIT), Err(FrameError::TooLong { .. }));
     }
 }

@@ -29,7 +29,7 @@ impl Key {
     /// # Errors
     /// [`BadKey`] names the violated rule.
     pub fn new(given: &str) -> Result<Self, BadKey> {
-        let path = given.strip_prefix('/').unwrap_or(given);
+        let path = given.trim_prefix('/');
         check(path).map_err(|why| BadKey { given: given.chars().take(80).collect(), why })?;
         Ok(Self(path.into()))
     }

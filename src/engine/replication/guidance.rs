@@ -63,7 +63,7 @@ impl Group<'_> {
             wal_directory: self.primary_details().and_then(|primary| primary.wal_directory.clone()),
             token: self.token(),
             is_resuming: resuming.is_some(),
-            standby_wal: resuming.map(|token| self.standby_wal(me, token)).unwrap_or_default(),
+            standby_wal: resuming.map_or_default(|token| self.standby_wal(me, token)),
             copy: self.copy(me).id,
             floor: self.stored.floor,
             stop: self.stop_plan(me, is_leaving),

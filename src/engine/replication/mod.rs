@@ -252,7 +252,7 @@ impl<'s> Group<'s> {
     }
 
     pub(crate) fn content(self, node: NodeId) -> Content {
-        self.stored.reports.get(&node).map(|report| report.content).unwrap_or_default()
+        self.stored.reports.get(&node).map_or_default(|report| report.content)
     }
 
     fn is_up(self, node: NodeId) -> bool {

@@ -120,7 +120,7 @@ pub(crate) fn controller_orders(state: &State, package: &PackageName, me: NodeId
 
 impl Group<'_> {
     pub(super) fn reported_role(self, node: NodeId) -> Role {
-        self.stored.reports.get(&node).map(|report| report.role).unwrap_or_default()
+        self.stored.reports.get(&node).map_or_default(|report| report.role)
     }
 
     /// Whether the service on `node` may still replicate from `me`. A report does not name the upstream.

@@ -129,8 +129,8 @@ impl ReplicaView {
 
     /// Everything in one phrase, such as `replica, in sync, lag 0 B`.
     pub(crate) fn summary(&self) -> String {
-        let lag = self.lag().map(|lag| format!(", lag {lag}")).unwrap_or_default();
-        let detail = self.detail().map(|detail| format!("; {detail}")).unwrap_or_default();
+        let lag = self.lag().map_or_default(|lag| format!(", lag {lag}"));
+        let detail = self.detail().map_or_default(|detail| format!("; {detail}"));
         format!("{}, {}{lag}{detail}", self.role.word(), self.status_word())
     }
 }
@@ -177,7 +177,7 @@ impl Group<'_> {
             (SyncState::Joining, ReplicationMode::Async) => ReplicaStatus::Following,
             (SyncState::InSync, ReplicationMode::Async) => ReplicaStatus::Source,
         };
-        let role = match report.map(|report| report.role).unwrap_or_default() {
+        let role = match report.map_or_default(|report| report.role) {
             Role::Primary if self.primary().is_none_or(|claim| claim.node != id) => Role::Stopped,
             role => role,
         };
@@ -201,9 +201,9 @@ impl Group<'_> {
             follower: self.is_follower(id),
             pending_reload: role != Role::Stopped
                 && self.database().is_some_and(|it| it.configuration.checksum() != loaded),
-            pending_restart: details.map(|details| details.pending_restart.clone()).unwrap_or_default(),
+            pending_restart: details.map_or_default(|details| details.pending_restart.clone()),
             lost_slots: self.lost_slots(id),
-            warnings: report.map(|_| self.warnings(id)).unwrap_or_default(),
+            warnings: report.map_or_default(|_| self.warnings(id)),
             configuration_files: self.compare_files(id),
             role,
             status,

@@ -193,8 +193,8 @@ fn notice_for_entry(entry: &[(&Event, Severity)]) -> Option<Notice> {
         entry.iter().map(|(event, _)| *event).partition(|e| e.package.is_some());
     sentences.extend(others.iter().map(|event| event.why.to_string()));
     for event in of_packages.iter().take(NAMED_MAX) {
-        let package = event.package.as_ref().map(ToString::to_string).unwrap_or_default();
-        let node = event.node.as_ref().map(ToString::to_string).unwrap_or_default();
+        let package = event.package.as_ref().map_or_default(ToString::to_string);
+        let node = event.node.as_ref().map_or_default(ToString::to_string);
         sentences.push(match event.stored_kind() {
             EventKind::Running => format!("{package} runs on {node}"),
             EventKind::TakenOver => format!("{package} fails over to {node}: {}", event.why),
@@ -261,6 +261,8 @@ pub struct Lost {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn event(index: u64, what: &str, package: &str) -> Event {
@@ -330,7 +332,7 @@ mod tests {
                 choice.notices(events.iter(), LogIndex(0)).iter().map(|it| (it.id.0, it.severity)).collect();
             assert_eq!(sent, [(1, Severity::Critical), (3, Severity::Info)], "{problem}");
             let alerts = choice.alerts(events.iter(), LogIndex(0));
-            assert!(matches!(&alerts[..], [open, last] if last.resolves && last.key == open.key), "{alerts:?}");
+            assert_matches!(&alerts[..], [open, last] if last.resolves && last.key == open.key, "{alerts:?}");
         }
     }
 

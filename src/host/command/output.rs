@@ -66,7 +66,7 @@ impl CapturedOutput {
     pub(super) fn masked(&self, secrets: &[String]) -> String {
         let text = strike(&self.text(), secrets.iter().map(String::as_str));
         let dropped = if self.is_truncated { self.longest_secret } else { 0 };
-        text.char_indices().find(|(at, _)| *at >= dropped).map(|(at, _)| text[at..].to_owned()).unwrap_or_default()
+        text.char_indices().find(|(at, _)| *at >= dropped).map_or_default(|(at, _)| text[at..].to_owned())
     }
 
     pub(super) fn text(&self) -> String {

@@ -105,7 +105,7 @@ fn examine(pid: Pid, instances: &Instances) -> Option<Progress> {
     // The name identifies a client that is a script; the executable identifies one that was called through a link.
     let executable = procfs::link(pid, "exe").unwrap_or_default();
     let program = Launch::programs().find(|name| *name == stat.name || executable.file_name() == Some(name.as_ref()));
-    let command = program.map(|_| procfs::arguments(pid)).unwrap_or_default();
+    let command = program.map_or_default(|_| procfs::arguments(pid));
     if command.is_empty() {
         return stat.is_busy.then_some(Progress::Pending);
     }

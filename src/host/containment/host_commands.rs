@@ -40,7 +40,7 @@ fn read_script(path: &str) -> Option<String> {
     fs::metadata(path).ok().filter(|file| path.starts_with('/') && file.is_file())?;
     let mut bytes = Vec::new();
     File::open(path).ok()?.take(SCRIPT_MAX_BYTES).read_to_end(&mut bytes).ok()?;
-    (!bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
+    (!bytes.contains(&0)).then(|| String::from_utf8_lossy_owned(bytes))
 }
 
 fn words(line: &str) -> impl Iterator<Item = &str> {

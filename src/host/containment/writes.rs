@@ -17,7 +17,7 @@ pub(super) struct NetworkMounts(Option<String>);
 
 impl NetworkMounts {
     pub fn read() -> Self {
-        let table = fs::read("/proc/self/mountinfo").ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let table = fs::read("/proc/self/mountinfo").ok().map(String::from_utf8_lossy_owned);
         Self(table.filter(|table| table.split(' ').any(is_network_filesystem)))
     }
 

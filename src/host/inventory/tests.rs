@@ -1,5 +1,6 @@
 //! Tests of the inventory, on real directories.
 
+use std::assert_matches;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -45,7 +46,7 @@ fn links_are_followed_but_not_into_storage_loops_or_special_files() {
         symlink(target, at(name)).unwrap();
     }
     let standby = entries(root.path(), 1);
-    assert!(matches!(standby["/cert.pem"], FileEntry::File { .. }));
+    assert_matches!(standby["/cert.pem"], FileEntry::File { .. });
     assert_eq!(standby["/cert.pem"], standby["/live/cert2.pem"]);
     assert_eq!(standby["/up"], FileEntry::Loop);
     assert_eq!([&standby["/self"], &standby["/dangling"]], [&FileEntry::BrokenLink; 2]);
@@ -86,8 +87,8 @@ fn each_limit_leaves_a_mark_and_spares_the_other_files() {
     let found = entries(root.path(), 1);
     assert_eq!(found[&deep], FileEntry::Unknown(GapCause::TooDeep));
     assert_eq!(found["/many"], FileEntry::Unknown(GapCause::TooMany));
-    assert!(matches!(found["/large"], FileEntry::File { is_partial: true, .. }));
-    assert!(matches!(found["/small"], FileEntry::File { is_partial: false, .. }));
+    assert_matches!(found["/large"], FileEntry::File { is_partial: true, .. });
+    assert_matches!(found["/small"], FileEntry::File { is_partial: false, .. });
 }
 
 #[tokio::test]

@@ -17,10 +17,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 const REMEDY: &str = "keep data that the service writes on a lun resource, or mount this filesystem read-only";
 
 pub(super) async fn warnings(package: &Package) -> Vec<Finding> {
-    warnings_with(package, || {
-        String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()).into_owned()
-    })
-    .await
+    warnings_with(package, || String::from_utf8_lossy_owned(std::fs::read("/proc/self/mountinfo").unwrap_or_default()))
+        .await
 }
 
 async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) -> Vec<Finding> {
@@ -81,7 +79,7 @@ fn writable_source(volume: &str) -> Option<&str> {
 fn paths_in(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| c.is_whitespace() || "=:,;'\"<>|&()".contains(c)).chain([text]);
     let words = words.map(|word| word.strip_prefix('-').and_then(|option| option.get(1..)).unwrap_or(word));
-    words.map(|word| word.strip_prefix("//").unwrap_or(word)).filter(|word| word.starts_with('/'))
+    words.map(|word| word.trim_prefix("//")).filter(|word| word.starts_with('/'))
 }
 
 /// Follows the symbolic links in the part of a path that exists.

@@ -366,13 +366,15 @@ async fn execute(program: &ProgramResource) -> Result<Option<(i32, String)>, Str
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn unsupported_versions_fail() {
         assert_eq!([podman_version("podman version 4.3.1\n"), drbd_version("8.4.11")], [Passed, Passed]);
-        assert!(matches!(podman_version("podman version 3.4.4"), Failed(what, _) if what.contains("3.4.4")));
-        assert!(matches!(drbd_version("9.2.8"), Failed(what, _) if what.contains("9.2.8")));
+        assert_matches!(podman_version("podman version 3.4.4"), Failed(what, _) if what.contains("3.4.4"));
+        assert_matches!(drbd_version("9.2.8"), Failed(what, _) if what.contains("9.2.8"));
     }
 
     #[test]
@@ -398,7 +400,7 @@ mod tests {
     fn a_listener_conflicts_only_with_its_own_address() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        assert!(matches!(port(address), Unknown(_)));
+        assert_matches!(port(address), Unknown(_));
         assert_eq!(port(SocketAddr::from(([192, 0, 2, 1], address.port()))), Passed);
     }
 }

@@ -91,7 +91,7 @@ async fn query_timeout(script: &str, variable: &str) -> Option<Millis> {
 /// Whether a line of shell code is `VARIABLE=…` or `export VARIABLE=…`.
 fn sets_variable(line: &str, variable: &str) -> bool {
     let line = line.trim_start();
-    let assignment = line.strip_prefix("export ").unwrap_or(line).trim_start();
+    let assignment = line.trim_prefix("export ").trim_start();
     assignment.strip_prefix(variable).is_some_and(|rest| rest.starts_with('='))
 }
 
@@ -105,7 +105,7 @@ async fn script_text(script: &str) -> String {
 fn read_prefix(path: &str, max_bytes: u64) -> String {
     let mut bytes = Vec::new();
     let _ = File::open(path).and_then(|file| file.take(max_bytes).read_to_end(&mut bytes));
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 #[cfg(test)]

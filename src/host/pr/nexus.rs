@@ -232,6 +232,8 @@ pub(super) fn unknown_kind(kind: u32) -> PrFault {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -248,10 +250,10 @@ mod tests {
     fn nonzero_results_fail_and_conflicts_are_distinguished() {
         assert_eq!(check_status("x", Ok(0)), Ok(()));
         for conflict in [Ok(0x18), Ok(0x83), Ok(0x4083), Err(Errno::EBADE)] {
-            assert!(matches!(check_status("x", conflict), Err(PrFault::Conflict { .. })), "{conflict:?}");
+            assert_matches!(check_status("x", conflict), Err(PrFault::Conflict { .. }), "{conflict:?}");
         }
         for failed in [Ok(1), Ok(2), Ok(-1), Ok(0x1_0000), Err(Errno::EIO), Err(Errno::EINVAL)] {
-            assert!(matches!(check_status("x", failed), Err(PrFault::Failed { .. })), "{failed:?}");
+            assert_matches!(check_status("x", failed), Err(PrFault::Failed { .. }), "{failed:?}");
         }
         for (errno, word) in [(Errno::EOPNOTSUPP, "no persistent reservations"), (Errno::EPERM, "partition")] {
             let told = check_status("x", Err(errno)).unwrap_err().to_string();

@@ -104,7 +104,7 @@ impl Binding {
     fn text(&self, unit: &str) -> String {
         let Self { owner, tag, unfenced, role } = self;
         let lease = lease_of(self.resource_unit(unit));
-        let tag = tag.map(|Tag(ns)| format!("TimerSlackNSec={ns}\n")).unwrap_or_default();
+        let tag = tag.map_or_default(|Tag(ns)| format!("TimerSlackNSec={ns}\n"));
         let marks = "# These identify the service's processes outside its cgroup.\nEnvironment=PKG_UNIT";
         let (in_unit, section) = match role {
             Role::Service => {

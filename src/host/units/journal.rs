@@ -89,7 +89,7 @@ fn format_entry(entry: &Value) -> String {
         // journalctl writes a message with control characters or invalid UTF-8 as an array of bytes.
         Value::Array(items) => {
             let bytes: Vec<u8> = items.iter().filter_map(|item| u8::try_from(item.as_u64()?).ok()).collect();
-            String::from_utf8_lossy(&bytes).into_owned()
+            String::from_utf8_lossy_owned(bytes)
         }
         other => other.as_str().unwrap_or_default().to_owned(),
     };

@@ -251,7 +251,7 @@ fn failback(ranked: &[Ranked<'_>], has_hooks: bool, imported: &mut Conversion) -
         let delay = Millis(delay.0.saturating_add(as_backup));
         vec![("failback", "automatic".into()), ("failback_after", delay.max(Millis(1000)).to_string().into())]
     };
-    preempts.map(keys).unwrap_or_default()
+    preempts.map_or_default(keys)
 }
 
 /// Adds the addresses of the instances, with their routes.

@@ -390,8 +390,7 @@ fn why(name: &str) -> &'static str {
 
 /// The mount options in arguments such as `-r -o noatime -o nodev`. None if there is another flag.
 fn mount_options(given: &str) -> Option<Vec<String>> {
-    let words =
-        given.split_whitespace().map(|word| if word == "-r" { "ro" } else { word.strip_prefix("-o").unwrap_or(word) });
+    let words = given.split_whitespace().map(|word| if word == "-r" { "ro" } else { word.trim_prefix("-o") });
     let options = words.flat_map(mount::options);
     options.map(|option| (!option.starts_with('-')).then(|| option.to_owned())).collect()
 }

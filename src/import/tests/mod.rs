@@ -6,6 +6,8 @@ mod pacemaker;
 mod patterns;
 mod serviceguard;
 
+use std::assert_matches;
+
 use super::*;
 use crate::package::parse;
 
@@ -224,8 +226,8 @@ fn unknown_malformed_and_mixed_files_are_rejected() {
         convert(&[Source { name: "f".to_owned(), text: text.to_owned() }], &ImportOptions::default()).unwrap_err()
     };
     assert_eq!(one("hello\n"), Unread::Unknown("f".to_owned()));
-    assert!(matches!(one("vrrp_instance a {\n"), Unread::Broken { line: 1, .. }));
-    assert!(matches!(one("<cib>\n<configuration>\n</cib>"), Unread::Broken { line: 3, .. }));
+    assert_matches!(one("vrrp_instance a {\n"), Unread::Broken { line: 1, .. });
+    assert_matches!(one("<cib>\n<configuration>\n</cib>"), Unread::Broken { line: 3, .. });
     let two = [("a", "vrrp_instance a {\n}\n"), ("b", "package_name x\n")]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.to_owned() });
     assert_eq!(convert(&two, &ImportOptions::default()).unwrap_err(), Unread::Mixed("a".to_owned(), "b".to_owned()));

@@ -112,6 +112,8 @@ impl Collection {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const S: SessionId = SessionId(7);
@@ -133,7 +135,7 @@ mod tests {
         assert_eq!(asked(&mut c, 49), [0; 0]);
         assert_eq!(asked(&mut c, 50), [1, 2]);
         let report = c.agreed(S, NodeId(1), Incarnation(3), at(60));
-        assert!(matches!(report, Some(FromKeeper::Agreed { after: Millis(60), .. })), "{report:?}");
+        assert_matches!(report, Some(FromKeeper::Agreed { after: Millis(60), .. }));
         assert_eq!(asked(&mut c, 100), [1, 2], "it may begin a new incarnation, in which it has not agreed");
         assert!(c.agreed(S, NodeId(1), Incarnation(3), at(110)).is_none(), "a duplicate is no news");
         assert!(c.agreed(S, NodeId(1), Incarnation(4), at(110)).is_some(), "a newer incarnation is");
@@ -168,6 +170,6 @@ mod tests {
         c.begin(S, TTL, vec![NodeId(1)], at(20)).unwrap();
         assert_eq!(asked(&mut c, 20), [1]);
         let report = c.agreed(S, NodeId(1), Incarnation(1), at(30));
-        assert!(matches!(report, Some(FromKeeper::Agreed { after: Millis(30), .. })));
+        assert_matches!(report, Some(FromKeeper::Agreed { after: Millis(30), .. }));
     }
 }

@@ -104,7 +104,7 @@ impl Storage {
                 None
             }
             Phase::Killed | Phase::AwaitingDependents | Phase::Stopping | Phase::Stuck { .. } => {
-                let held_up = self.last_error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+                let held_up = self.last_error.as_ref().map_or_default(|why| format!(": {why}"));
                 let why = format!(
                     "the storage is still being released{held_up}; it will be started again when that has \
                          finished"

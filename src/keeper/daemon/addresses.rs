@@ -115,6 +115,8 @@ impl Addresses {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::{SessionId, Token};
 
@@ -127,6 +129,6 @@ mod tests {
             session: SessionId::NONE,
         };
         let addresses = Addresses::Unguarded { why: "no nftables".to_owned() };
-        assert!(matches!(addresses.stop(place), Some(Input::Address { event: AddressEvent::Down, .. })));
+        assert_matches!(addresses.stop(place), Some(Input::Address { event: AddressEvent::Down, .. }));
     }
 }

@@ -158,6 +158,8 @@ fn log_settings(options: &WatchdogOptions, dog: &Dog) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -165,7 +167,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = WatchdogOptions { path: dir.path().join("watchdog"), timeout: None };
         let mut watchdog = Watchdog::start(Some(options), || {});
-        assert!(matches!(watchdog.next_event(), Some(WatchdogEvent::Unusable { .. })));
+        assert_matches!(watchdog.next_event(), Some(WatchdogEvent::Unusable { .. }));
         assert_eq!(watchdog.next_event(), None);
         watchdog.order(WatchdogOrder::Disarm);
         assert!(watchdog.0.is_none(), "its thread has ended");

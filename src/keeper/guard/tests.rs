@@ -1,6 +1,8 @@
 //! Checks the guard's bounds against a simulated kernel that counts timeouts from the commit. The caller may be paused
 //! for any time between any two steps.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -59,7 +61,7 @@ fn an_element_is_renewed_in_time_after_the_lease_time_is_raised() {
     let raised = Pace::of(Millis(4000));
     assert!(at(0) + raised.every > slice.bound());
     assert_eq!(slice.next(at(10), at(3900), &raised), Next::Wait(at(80)));
-    assert!(matches!(slice.next(at(80), at(3900), &raised), Next::Renew(_)));
+    assert_matches!(slice.next(at(80), at(3900), &raised), Next::Renew(_));
 }
 
 #[test]
@@ -123,7 +125,7 @@ fn a_grant_acknowledged_after_the_permit_ran_out_is_late() {
     let pace = Pace::of(TTL);
     let permit = Permitting::begin(at(0), at(1468), &pace).unwrap().permitted(at(1));
     let grant = permit.grant(at(1468), &pace).unwrap();
-    assert!(matches!(grant.granted(at(500)), Renewed::Late(_)));
+    assert_matches!(grant.granted(at(500)), Renewed::Late(_));
 }
 
 /// The kernel: elements with an expiry counted from the commit, and compare-and-set.

@@ -30,7 +30,7 @@ impl Worker {
                 if link.is_some() { Phase::Up(Announcing::begin(now)) } else { Phase::Detached { until: None } };
             if let Some(subnet) = ip.interface_subnet() {
                 let found = link.clone().or_else(|| self.route.link_on(subnet).ok().flatten());
-                ip.device = found.map(|link| link.name).unwrap_or_default();
+                ip.device = found.map_or_default(|link| link.name);
             }
             let link = link.unwrap_or_else(|| missing_link(&ip.device));
             let options = self.configured.remove(&place).unwrap_or_default();

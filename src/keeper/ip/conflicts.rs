@@ -90,7 +90,7 @@ impl Worker {
         if let Err(e) = self.conflicts.watch(self.held.values().filter_map(watched)) {
             self.note(None, format!("cannot watch for address conflicts: {e}; the addresses stay up"));
         }
-        let mut claims = self.conflicts.socket.as_ref().map(|socket| socket.claims(PACKETS_MAX)).unwrap_or_default();
+        let mut claims = self.conflicts.socket.as_ref().map_or_default(|socket| socket.claims(PACKETS_MAX));
         let mut own = OwnMacs::new(&mut self.route);
         claims.retain(|claim| self.conflicts.addresses.contains(&claim.ip) && !own.contains(claim.claimant));
         for claim in claims {

@@ -42,7 +42,7 @@ pub(super) fn compute(
         let exceptions: Vec<IpNet> = local.chain(hosts.filter(|host| network.contains(host))).collect();
         // The network of a routed address, such as one on `lo`, is behind the gateway.
         let towards_source = lookup(main, source.into()).and_then(|route| route.next_hop.as_ref());
-        let mut own = towards_source.map(|hop| hop.interfaces()).unwrap_or_default();
+        let mut own = towards_source.map_or_default(|hop| hop.interfaces());
         own.push(interface);
         let inner = main.iter().map(|route| route.to).filter(|to| network.contains(to));
         for to in inner.chain([network]).filter(|to| !exceptions.iter().any(|exception| exception.contains(to))) {

@@ -214,6 +214,8 @@ impl LeashError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -241,9 +243,9 @@ mod tests {
     #[test]
     fn a_refused_namespace_has_its_own_error() {
         let refused = LeashError::setup(SetupStep::PidNamespace, Errno::EPERM as i32);
-        assert!(matches!(refused, LeashError::NamespacesRefused { .. }));
+        assert_matches!(refused, LeashError::NamespacesRefused { .. });
         assert!(refused.to_string().contains("creating a PID namespace: Operation not permitted"), "{refused}");
         let other = LeashError::setup(SetupStep::Timer, Errno::EAGAIN as i32);
-        assert!(matches!(other, LeashError::Setup { .. }));
+        assert_matches!(other, LeashError::Setup { .. });
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn unmount(
     // The second SIGKILL is for processes that were forked during the first.
     for signal in [SIGTERM, SIGKILL, SIGKILL] {
         let mount = outcome.is_err().then(|| removable_mount(filesystem, order)).flatten();
-        let users = mount.as_ref().map(holders::users_of).unwrap_or_default();
+        let users = mount.as_ref().map_or_default(holders::users_of);
         if users.is_empty() {
             break;
         }

@@ -209,7 +209,7 @@ impl Process {
 
     fn maps(&self, point: &Path) -> io::Result<bool> {
         let maps = fs::read(format!("/proc/{}/maps", self.pid))?;
-        let paths = String::from_utf8_lossy(&maps).into_owned();
+        let paths = String::from_utf8_lossy_owned(maps);
         Ok(paths
             .lines()
             .filter_map(|line| line.find('/').map(|at| &line[at..]))
@@ -218,7 +218,7 @@ impl Process {
 
     /// A socket's descriptor shows only its inode number.
     fn has_socket_below(&self, point: &Path) -> bool {
-        let inode = |link: PathBuf| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned());
+        let inode = |link: PathBuf| Some(link.to_str()?.strip_circumfix("socket:[", ']')?.to_owned());
         let inodes: BTreeSet<String> = self.descriptors().filter_map(inode).collect();
         if inodes.is_empty() {
             return false;

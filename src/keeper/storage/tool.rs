@@ -55,7 +55,7 @@ pub fn run(name: &str, arguments: &[&str]) -> Result<Ran, String> {
     let Output { status, stdout, stderr } = command.output().map_err(|e| format!("cannot run {name}: {e}"))?;
     let summary = in_a_line(&[&stdout[..], &stderr[..]].concat());
     let errors = in_a_line(&stderr);
-    Ok(Ran { code: status.code(), output: String::from_utf8_lossy(&stdout).into_owned(), summary, errors })
+    Ok(Ran { code: status.code(), output: String::from_utf8_lossy_owned(stdout), summary, errors })
 }
 
 fn in_a_line(text: &[u8]) -> String {

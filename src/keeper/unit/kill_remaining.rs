@@ -36,7 +36,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     let mut empty = 0;
     while empty < EMPTY_POLLS && polls < POLLS_MAX {
         let in_cgroup = cgroup.as_deref().filter(|cgroup| cgroup.is_dir()).map(kill);
-        let tagged = binding.tag.map(Tag::processes).unwrap_or_default();
+        let tagged = binding.tag.map_or_default(Tag::processes);
         signal_all(&tagged, Signal::SIGKILL);
         if in_cgroup.is_none() && tagged.is_empty() {
             break;

@@ -87,7 +87,7 @@ fn follow(unit: &str, tag: Option<Tag>, ties: &mut Ties, line: &Packets) -> io::
     let term = SigSet::from(Signal::SIGTERM);
     term.thread_block()?;
     let stop_request = SignalFd::with_flags(&term, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-    let remaining = || tag.map(Tag::processes).unwrap_or_default();
+    let remaining = || tag.map_or_default(Tag::processes);
     let mut found = None;
     let mut is_stopping = false;
     for polls in 0_u64.. {
@@ -138,7 +138,7 @@ struct Ties {
 impl Ties {
     /// Ties the service's current process groups, and drops those that are gone because their ids may be reused.
     fn scan(&mut self, cgroup: Option<&Path>) {
-        let mut processes = cgroup.map(cgroup::processes).unwrap_or_default();
+        let mut processes = cgroup.map_or_default(cgroup::processes);
         if let Some(tagged) = &mut self.tagged {
             processes = tagged.update(&processes).iter().copied().collect();
         }

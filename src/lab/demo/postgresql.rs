@@ -131,7 +131,7 @@ impl DatabaseCluster {
         let verdict = Verdict {
             outage,
             first_other: first.map(|first| first.since(at)),
-            double_activity: last.zip(first).map(|(last, first)| last.since(first)).unwrap_or_default(),
+            double_activity: last.zip(first).map_or_default(|(last, first)| last.since(first)),
             answered: self.writer.acknowledged().iter().filter(|write| write.at > at).count(),
             late: 0,
             failed,

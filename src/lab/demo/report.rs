@@ -50,7 +50,7 @@ impl Reporter {
 
     pub(super) fn outcome(&self, outcome: &FaultOutcome) {
         let v = &outcome.verdict;
-        let other = v.first_other.map_or_else(String::new, |t| format!(", another node answered after {} ms", ms(t)));
+        let other = v.first_other.map_or_default(|t| format!(", another node answered after {} ms", ms(t)));
         self.progress(&format!("{}: outage {} ms{other}; {}", outcome.fault.word(), ms(v.outage), outcome.story));
     }
 

@@ -235,7 +235,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// The innermost cause, which is the most specific: a TLS alert rather than "connection error".
 fn cause(error: &hyper::Error) -> String {
-    io_cause(error).map_or_else(|| causes(error).last().map(ToString::to_string).unwrap_or_default(), tls::explain)
+    io_cause(error).map_or_else(|| causes(error).last().map_or_default(ToString::to_string), tls::explain)
 }
 
 fn io_cause(error: &hyper::Error) -> Option<&io::Error> {
@@ -300,5 +300,5 @@ impl Lines {
 }
 
 fn text(line: &[u8]) -> String {
-    String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line)).into_owned()
+    String::from_utf8_lossy(line.trim_suffix(b"\r")).into_owned()
 }

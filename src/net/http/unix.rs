@@ -147,6 +147,8 @@ fn check_free(path: &Path) -> Result<(), SocketError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::net::socket_path::until_dead;
 
@@ -183,7 +185,7 @@ mod tests {
         until_dead(&path);
         block(|| {
             let api_socket = ApiSocket::bind_for(path.clone(), || None).unwrap();
-            assert!(matches!(ApiSocket::bind_for(path.clone(), || None), Err(SocketError::InUse { .. })));
+            assert_matches!(ApiSocket::bind_for(path.clone(), || None), Err(SocketError::InUse { .. }));
             drop(api_socket);
         });
     }
@@ -193,7 +195,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("api.sock");
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(block(|| ApiSocket::bind_for(path.clone(), || None)), Err(SocketError::NotASocket { .. })));
+        assert_matches!(block(|| ApiSocket::bind_for(path.clone(), || None)), Err(SocketError::NotASocket { .. }));
         assert_eq!(fs::read_to_string(&path).unwrap(), "precious");
     }
 

@@ -155,6 +155,8 @@ fn params(common_name: &str) -> CertificateParams {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -215,7 +217,7 @@ mod tests {
         let body = base64::engine::general_purpose::STANDARD.encode(bytes);
         let pem = format!("-----BEGIN CERTIFICATE REQUEST-----\n{body}\n-----END CERTIFICATE REQUEST-----\n");
         let refused = authority().sign(&pem, NodeId(1), &NodeName::new("n1").unwrap()).unwrap_err();
-        assert!(matches!(refused, IdentityError::Request { .. }), "{refused}");
+        assert_matches!(refused, IdentityError::Request { .. }, "{refused}");
     }
 
     proptest! {

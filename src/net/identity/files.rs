@@ -258,6 +258,7 @@ fn sync_dir(dir: &Path) -> Result<(), IdentityError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt;
 
@@ -306,10 +307,10 @@ mod tests {
         let identity = joined(dir.path());
         fs::set_permissions(identity.key_file(), Permissions::from_mode(0o640)).unwrap();
         let refused = identity.load().unwrap_err();
-        assert!(matches!(refused, IdentityError::Exposed { mode: 0o640, .. }));
+        assert_matches!(refused, IdentityError::Exposed { mode: 0o640, .. });
         assert!(refused.to_string().contains("chmod 0600"), "{refused}");
         fs::set_permissions(&identity.dir, Permissions::from_mode(0o755)).unwrap();
-        assert!(matches!(IdentityDir::open(&identity.dir), Err(IdentityError::Exposed { wanted: 0o700, .. })));
+        assert_matches!(IdentityDir::open(&identity.dir), Err(IdentityError::Exposed { wanted: 0o700, .. }));
     }
 
     #[test]
@@ -320,7 +321,7 @@ mod tests {
         std::os::unix::fs::symlink(&identity.dir, &link).unwrap();
         assert!(IdentityDir::open(&link).unwrap().load().unwrap().is_some());
         fs::set_permissions(&identity.dir, Permissions::from_mode(0o755)).unwrap();
-        assert!(matches!(IdentityDir::open(&link), Err(IdentityError::Exposed { mode: 0o755, .. })));
+        assert_matches!(IdentityDir::open(&link), Err(IdentityError::Exposed { mode: 0o755, .. }));
     }
 
     #[test]

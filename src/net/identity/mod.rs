@@ -140,7 +140,7 @@ impl Bearer {
         let bad = |why: String| IdentityError::Certificate { which: "certificate", why };
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|e| bad(e.to_string()))?;
         let names = parsed.subject_alternative_name().map_err(|e| bad(e.to_string()))?;
-        let names = names.map(|n| n.value.general_names.as_slice()).unwrap_or_default();
+        let names = names.map_or_default(|n| n.value.general_names.as_slice());
         let [GeneralName::DNSName(name)] = names else {
             return Err(bad(format!("it contains {} names; expected exactly one pkgctl DNS name", names.len())));
         };

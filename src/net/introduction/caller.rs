@@ -213,11 +213,13 @@ pub(super) async fn prove(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn the_released_refusal_of_a_node_without_a_cluster_is_recognized() {
         let error = refused(([127, 0, 0, 1], 1).into(), "that node is in no cluster itself".to_owned());
-        assert!(matches!(error, IntroductionError::InNoCluster { .. }));
+        assert_matches!(error, IntroductionError::InNoCluster { .. });
     }
 }

@@ -180,6 +180,7 @@ impl fmt::Debug for SharedSecret {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
 
@@ -213,7 +214,7 @@ mod tests {
             fs::remove_file(&path).unwrap();
             fs::write(&path, other).unwrap();
             fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-            assert!(matches!(SharedSecret::read(&path), Err(SecretError::Damaged { .. })), "{other}");
+            assert_matches!(SharedSecret::read(&path), Err(SecretError::Damaged { .. }), "{other}");
         }
     }
 

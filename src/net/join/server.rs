@@ -148,6 +148,7 @@ async fn prove(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeMap;
 
     use tokio::io::{DuplexStream, duplex};
@@ -165,7 +166,7 @@ mod tests {
     impl JoinService for FakeMember {
         async fn check(&self, token_digest: &str, _: &JoinRequest) -> Result<(), String> {
             let known = token_digest == Secret::digest_of("right");
-            known.then_some(()).ok_or_else(|| "the join token is unknown".into())
+            known.ok_or_else(|| "the join token is unknown".into())
         }
 
         fn keeper(&self) -> Result<KeeperPort, String> {
@@ -289,6 +290,6 @@ mod tests {
         let (mut member, mut joiner) = duplex(1 << 16);
         send_message(&mut joiner, &ToMember::Seen { pong: None }).await.unwrap();
         let here = "127.0.0.1:7447".parse().unwrap();
-        assert!(matches!(serve(&mut member, here, here, &FakeMember).await, Err(TalkError::OutOfTurn)));
+        assert_matches!(serve(&mut member, here, here, &FakeMember).await, Err(TalkError::OutOfTurn));
     }
 }

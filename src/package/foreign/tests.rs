@@ -8,7 +8,7 @@ const HEAD: &str = "name = \"p\"\nnodes = [\"n1\", \"n2\"]\n";
 /// Applies a remedy to its line. Returns false if the remedy is not a replacement or a removal.
 fn follow(problem: &Problem, lines: &mut [String]) -> bool {
     let line = &mut lines[problem.line - 1];
-    if let Some(word) = problem.remedy.strip_prefix("did you mean '").and_then(|rest| rest.strip_suffix("'?")) {
+    if let Some(word) = problem.remedy.strip_circumfix("did you mean '", "'?") {
         let span = problem.column - 1..problem.column - 1 + problem.width;
         let word = if line[span.clone()].starts_with('"') { format!("\"{word}\"") } else { word.to_owned() };
         line.replace_range(span, &word);

@@ -166,7 +166,7 @@ impl Spec for ContainerResource {
 pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<ContainerResource> {
     let image = keys.need_text("image", "image = \"localhost/shop:1.4\"", report).map(|given| image(&given, report));
     let mut list = |key: &str, example: &str, problem: fn(&str) -> Option<String>| {
-        let words = keys.texts(key, example, report).map(At::into_inner).unwrap_or_default();
+        let words = keys.texts(key, example, report).map_or_default(At::into_inner);
         for (word, why) in words.iter().filter_map(|word| Some((word, problem(word.get_ref())?))) {
             report.add(word.span(), format!("{} is not allowed in '{key}'", quoted(word.get_ref())), why);
         }

@@ -253,7 +253,7 @@ fn parameters(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, Str
             DeValue::Float(number) => number.to_string(),
             DeValue::Table(_) => {
                 let secret = Secret::read(value, word, &format!("{word} = \"…\""), report);
-                secret.map(variables::encode).unwrap_or_default()
+                secret.map_or_default(variables::encode)
             }
             other @ (DeValue::Datetime(_) | DeValue::Array(_)) => {
                 let what = format!("{} must be a string, not {}", quoted(word), kind_of(other));

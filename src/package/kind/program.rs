@@ -239,7 +239,7 @@ fn is_user(text: &str) -> bool {
         // The largest number means "no user" to the kernel.
         return text.parse::<u32>().is_ok_and(|id| id < u32::MAX);
     }
-    let name = text.strip_suffix('$').unwrap_or(text);
+    let name = text.trim_suffix('$');
     text.len() <= USER_MAX_BYTES
         && name.bytes().next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_')
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.'))

@@ -134,7 +134,7 @@ pub(in crate::package) fn unit(word: &str) -> Result<String, (String, String)> {
         );
     }
     let suffix = if is_timer(word) { TIMER } else { SERVICE };
-    let name = word.strip_suffix(suffix).unwrap_or(word);
+    let name = word.trim_suffix(suffix);
     let is_proper = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     if name.is_empty() || !name.chars().all(is_proper) || name.starts_with('.') {
         return bad("is not a valid unit name", &format!("write {EXAMPLE}, as `systemctl list-units` shows it"));

@@ -70,7 +70,7 @@ const NAME_MAX_BYTES: usize = 127;
 
 /// A group may be written as `vg1` or `/dev/vg1`.
 fn bare_name(group: &str) -> &str {
-    group.strip_prefix("/dev/").unwrap_or(group)
+    group.trim_prefix("/dev/")
 }
 
 /// The directory of a group's logical volumes.

@@ -210,7 +210,7 @@ fn draft(keys: &Keys<'_>, report: &mut Diagnostics) -> Draft {
     let is_complete = resources.as_ref().is_some_and(|all| all.iter().all(|read| read.resource.is_some()));
     let valid = resources.iter_mut().flatten().filter_map(|read| read.resource.as_mut());
     ping::read(keys, valid.collect(), is_complete, report);
-    let description = description.map(|d| (*d.get_ref()).to_owned()).unwrap_or_default();
+    let description = description.map_or_default(|d| (*d.get_ref()).to_owned());
     Draft { name, description, nodes, constraints, resources }
 }
 

@@ -18,7 +18,7 @@ const FULL: &str = include_str!("../../../pkg-templates/template.toml");
 
 /// The template with all optional settings uncommented.
 fn full() -> String {
-    FULL.lines().map(|l| l.strip_prefix("#= ").unwrap_or(l).to_owned() + "\n").collect()
+    FULL.lines().map(|l| l.trim_prefix("#= ").to_owned() + "\n").collect()
 }
 
 fn name() -> impl Strategy<Value = String> {

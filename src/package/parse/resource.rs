@@ -41,7 +41,7 @@ pub struct Read {
 pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     let names = names(&tables, report);
     let named: Vec<_> =
-        tables.iter().map(|keys| kind_of_table(keys).map(|kind| (kind.named)(keys)).unwrap_or_default()).collect();
+        tables.iter().map(|keys| kind_of_table(keys).map_or_default(|kind| (kind.named)(keys))).collect();
     check_addresses(&tables, &named, &names, report);
     check_units(&named, report);
     devices::check(&named, report);

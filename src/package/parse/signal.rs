@@ -30,7 +30,7 @@ pub const REMEDY: &str = "write a name like \"SIGTERM\", \"INT\" or \"QUIT\", \"
 /// Looks up a signal by name, with or without `SIG`. Returns `None` unless it is a valid stop signal.
 pub fn by_name(name: &str) -> Option<i32> {
     let upper = name.to_ascii_uppercase();
-    let short = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let short = upper.trim_prefix("SIG");
     if let Some(offset) = short.strip_prefix("RTMIN") {
         let offset = if offset.is_empty() { 0 } else { offset.strip_prefix('+')?.parse().ok()? };
         return by_number(REALTIME.start().checked_add(offset)?);

@@ -154,6 +154,8 @@ fn normalized(path: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::super::access::block;
     use super::*;
     use crate::maps::CollectMap;
@@ -201,6 +203,6 @@ mod tests {
     fn an_unreadable_file_is_reported() {
         let config = tempfile::tempdir().unwrap();
         fs::create_dir(config.path().join("pg_hba.conf")).unwrap();
-        assert!(matches!(of_files(config.path()), ConfigurationFiles::Unreadable(why) if why.contains("pg_hba.conf")));
+        assert_matches!(of_files(config.path()), ConfigurationFiles::Unreadable(why) if why.contains("pg_hba.conf"));
     }
 }

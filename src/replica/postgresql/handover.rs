@@ -68,7 +68,7 @@ struct Goal {
 impl Goal {
     fn current(shared: &Shared) -> Self {
         let inputs = shared.inputs.borrow();
-        let plan = inputs.guidance.as_ref().map(|guidance| guidance.stop).unwrap_or_default();
+        let plan = inputs.guidance.as_ref().map_or_default(|guidance| guidance.stop);
         let members = inputs.orders.iter().flat_map(|orders| &orders.wait_for).map(|member| member.id);
         let limit = plan.catch_up.duration().max(RECEIVERS_GRACE);
         Self {

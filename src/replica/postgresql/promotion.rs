@@ -68,7 +68,7 @@ impl Postgresql {
         let (mut wal, tail) = scanned.context("the copy cannot be promoted, because it has no WAL")?;
         let received = status.and_then(|status| status.received).unwrap_or_default();
         // A primary sends only flushed WAL, so a replica that has more proves that this copy has lost some.
-        let standbys = self.guidance().map(|guidance| guidance.standby_wal.clone()).unwrap_or_default();
+        let standbys = self.guidance().map_or_default(|guidance| guidance.standby_wal.clone());
         ensure!(
             standbys.iter().flatten().all(|end| wal.history.has_not_abandoned(end.timeline, end.position)),
             "the copy cannot be promoted: it was recovered to an earlier point than a replica has reached"

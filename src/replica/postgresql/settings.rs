@@ -46,7 +46,7 @@ pub(super) fn accepted(directory: &Directory) -> Configuration {
 impl Postgresql {
     /// A replica already has the standby names that it needs once it is promoted.
     pub(super) fn settings(&self, orders: &Orders) -> Settings {
-        let name = self.site.directory.id().map(|id| application_name(&self.node, id)).unwrap_or_default();
+        let name = self.site.directory.id().map_or_default(|id| application_name(&self.node, id));
         let source = orders.upstream.as_ref().map(|it| format!("{} application_name={name}", self.source(it)));
         let own = [("primary_conninfo", source.unwrap_or_default()), (STANDBY_NAMES, standby_names(orders))];
         let mut settings = self.configuration.settings.clone();

@@ -90,7 +90,7 @@ impl Postgresql {
     }
 
     pub(super) fn stop_plan(&self) -> StopPlan {
-        self.guidance().map(|guidance| guidance.stop).unwrap_or_default()
+        self.guidance().map_or_default(|guidance| guidance.stop)
     }
 
     /// Only a shutdown checkpoint proves that the WAL on disk is complete.

@@ -152,7 +152,7 @@ impl Session {
             }
             result += &line;
         }
-        let said = String::from_utf8_lossy(&self.psql.wait_with_output().await?.stderr).into_owned();
+        let said = String::from_utf8_lossy_owned(self.psql.wait_with_output().await?.stderr);
         bail!("a statement failed: {}", quoted(said.lines().next().unwrap_or("the connection was closed")))
     }
 }

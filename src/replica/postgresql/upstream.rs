@@ -68,7 +68,7 @@ impl Postgresql {
 
     /// None while the primary has been unreachable only briefly.
     pub(super) async fn probe(&mut self, orders: &Orders, upstream: &Upstream) -> Result<Option<Probe>> {
-        let name = self.site.directory.id().map(|id| application_name(&self.node, id)).unwrap_or_default();
+        let name = self.site.directory.id().map_or_default(|id| application_name(&self.node, id));
         let query = format!("{PROBE}{} ORDER BY backend_start DESC LIMIT 1", literal(&name));
         let probe: Probe = match self.link(upstream).query(&query).await {
             Ok(probe) => probe,

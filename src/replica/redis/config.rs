@@ -235,7 +235,7 @@ fn split_words(line: &str) -> Vec<String> {
     let mut rest = line.as_bytes().trim_ascii_start();
     while !rest.is_empty() {
         let (word, after) = first_word(rest);
-        words.push(String::from_utf8_lossy(&word).into_owned());
+        words.push(String::from_utf8_lossy_owned(word));
         rest = after.trim_ascii_start();
     }
     words

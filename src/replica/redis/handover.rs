@@ -45,7 +45,7 @@ enum CatchUp {
 impl Redis {
     pub(super) async fn hand_over(&mut self) -> Result<()> {
         let began = boot_now();
-        let planned = self.guidance().map(|guidance| guidance.stop.catch_up.duration()).unwrap_or_default();
+        let planned = self.guidance().map_or_default(|guidance| guidance.stop.catch_up.duration());
         let limit = planned.clamp(UNPLANNED_WAIT, PLANNED_WAIT_MAX);
         let deadline = began + limit;
         let mut successors = self.successors()?;

@@ -1,6 +1,7 @@
 //! Explores all interleavings of acquisitions. Wherever a node pauses, the newest ownership can acquire the LUN, and a
 //! preempted owner never writes again.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use super::memory::{MemoryLun, Nexus};
@@ -254,7 +255,7 @@ fn acquisition_uses_working_paths_and_release_unregisters_all() {
         lun.set_dead(*path, true);
     }
     let none = take(&mut lun.ports(&paths), key(1, 5), POLICY);
-    assert!(matches!(none, Err(TakeError::Device { .. })), "{none:?}");
+    assert_matches!(none, Err(TakeError::Device { .. }));
 }
 
 #[test]
@@ -284,7 +285,7 @@ fn older_owner_withdraws_without_affecting_the_newer_one() {
     assert_eq!(why, TakeError::Newer { key: key(2, 9), token: Token(9) });
     assert!(!lun.is_registered(Nexus(1)) && lun.may_write(Nexus(2)));
     let same = take(&mut lun.port(Nexus(3)), key(3, 9), POLICY);
-    assert!(matches!(same, Err(TakeError::Newer { .. })), "two nodes that claim one ownership: neither steals");
+    assert_matches!(same, Err(TakeError::Newer { .. }), "two nodes that claim one ownership: neither steals");
 }
 
 #[test]
@@ -386,7 +387,7 @@ fn device_failure_unregisters_unless_the_key_keeps_an_old_owner_out() {
     for refuse in refusals {
         let mut lun = MemoryLun::new();
         let outcome = take(&mut Refusing(lun.port(Nexus(1)), refuse), key(1, 5), POLICY);
-        assert!(matches!(outcome, Err(TakeError::Device { .. }) | Ok(())), "{outcome:?}");
+        assert_matches!(outcome, Err(TakeError::Device { .. }) | Ok(()));
         assert!(outcome.is_ok() || !lun.is_registered(Nexus(1)));
         // An old owner either still holds the LUN, or stays locked out.
         let mut lun = MemoryLun::new();

@@ -257,6 +257,8 @@ async fn peek_hello(stream: &TcpStream) -> io::Result<Hello> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::sync::oneshot;
 
@@ -271,7 +273,7 @@ mod tests {
     const ONE: [u8; 32] = [1; 32];
 
     async fn is_ready(port: &AsyncFd<SharedPort>) {
-        assert!(matches!(arrives(port).await, Arrived::Ready));
+        assert_matches!(arrives(port).await, Arrived::Ready);
     }
 
     async fn arrives(port: &AsyncFd<SharedPort>) -> Arrived {
@@ -357,7 +359,7 @@ mod tests {
         // Only the first segment of a probe has arrived.
         let mut probe = TcpStream::connect(address).await.unwrap();
         probe.write_all(b"PKGJ").await.unwrap();
-        assert!(matches!(arrives(&joiner).await, Arrived::Connection(..)));
+        assert_matches!(arrives(&joiner).await, Arrived::Connection(..));
 
         let other = TcpStream::connect(address).await.unwrap();
         let refused = connect(&join_client([2; 32]).unwrap(), Service::Join, other).await;

@@ -114,6 +114,8 @@ fn pidfd() -> ProbeOutcome {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -122,10 +124,10 @@ mod tests {
             assert_eq!(check_release(release), Passed, "{release}");
         }
         for release in ["5.9.16", "5.4.0-150-generic", "4.18.0-553.el8_10.x86_64"] {
-            assert!(matches!(check_release(release), Failed(problem, _) if problem.contains(release)), "{release}");
+            assert_matches!(check_release(release), Failed(problem, _) if problem.contains(release), "{release}");
         }
         for release in ["", "6", "custom"] {
-            assert!(matches!(check_release(release), Unknown(_)), "{release}");
+            assert_matches!(check_release(release), Unknown(_), "{release}");
         }
     }
 

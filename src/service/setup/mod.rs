@@ -167,7 +167,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     }
     start::start()?;
     progress("the keeper and agent are running and enabled at boot");
-    let open = Firewall::found().map(|firewall| firewall.open(listen.port())).unwrap_or_default();
+    let open = Firewall::found().map_or_default(|firewall| firewall.open(listen.port()));
     if open.is_empty() {
         progress(&format!("port {}, tcp and udp, must be open between the nodes", listen.port()));
     } else {

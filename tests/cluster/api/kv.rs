@@ -141,7 +141,7 @@ fn only_stale_reads_succeed_without_quorum() {
     put(&bench, &leader, "k", b"old");
     let value = |node: &str, level: &str| {
         let said = get(&bench, node, &format!("/v1/kv/k?level={level}"));
-        (said.status, String::from_utf8_lossy(&said.body).into_owned())
+        (said.status, String::from_utf8_lossy_owned(said.body))
     };
     let is = |text: &str| (200, text.to_owned());
     for level in ["default", "consistent"] {

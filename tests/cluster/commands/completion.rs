@@ -50,7 +50,7 @@ fn type_keys(home: &Path, shell: &str, keys: &str) -> String {
     // Ctrl-A moves to the start of the line, so that `echo` runs instead of pkgctl.
     let mut keyboard = terminal.stdin.take().unwrap();
     write!(keyboard, "{keys}\x01echo >line \nexit\n").unwrap();
-    let screen = String::from_utf8_lossy(&terminal.wait_with_output().unwrap().stdout).into_owned();
+    let screen = String::from_utf8_lossy_owned(terminal.wait_with_output().unwrap().stdout);
     assert!(!screen.contains("pkgctl: "), "{shell} shows an error: {screen}");
     let line = fs::read_to_string(home.join("line")).unwrap_or_else(|_| panic!("{shell}; see .ci/install: {screen}"));
     fs::remove_file(home.join("line")).unwrap();

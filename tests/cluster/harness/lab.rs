@@ -1,5 +1,6 @@
 //! Tests the lab's own fault injection and measurements, with a bare program and no cluster.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -261,7 +262,7 @@ fn power_loss_kills_all_processes_and_preserves_the_disk() {
     lab.power_off("n1").unwrap();
     let off = Moment::now();
     assert!(running.iter().all(|p| p.again().is_none()), "a process outlived the power");
-    assert!(matches!(lab.processes("n1"), Err(LabError::NotRunning { .. })));
+    assert_matches!(lab.processes("n1"), Err(LabError::NotRunning { .. }));
     all_fail(&observer, off, 50);
 
     lab.power_on("n1").unwrap();
@@ -323,12 +324,12 @@ fn run_in_returns_output_and_exit_code_and_enforces_its_timeout() {
     // The command counts as finished although its background process keeps the output pipes open.
     assert!(run("sleep 100000 & echo started", LONG).unwrap().success());
     let late = run("echo begun; sleep 100000", Duration::from_secs(3)).unwrap_err();
-    assert!(matches!(&late, LabError::TimedOut { printed, .. } if printed == "begun\n"), "{late}");
-    assert!(matches!(lab.run_in("n1", &["/no/such/program"], LONG), Ok(output) if output.code == Some(127)));
-    assert!(matches!(lab.power_on("n1"), Err(LabError::Refused { .. })), "on twice");
+    assert_matches!(&late, LabError::TimedOut { printed, .. } if printed == "begun\n", "{late}");
+    assert_matches!(lab.run_in("n1", &["/no/such/program"], LONG), Ok(output) if output.code == Some(127));
+    assert_matches!(lab.power_on("n1"), Err(LabError::Refused { .. }), "on twice");
     lab.power_off("n1").unwrap();
-    assert!(matches!(lab.power_off("n1"), Err(LabError::Refused { .. })), "off twice");
-    assert!(matches!(lab.run_in("n1", &["/bin/true"], LONG), Err(LabError::NotRunning { .. })));
+    assert_matches!(lab.power_off("n1"), Err(LabError::Refused { .. }), "off twice");
+    assert_matches!(lab.run_in("n1", &["/bin/true"], LONG), Err(LabError::NotRunning { .. }));
 }
 
 /// Not a real test: the next test runs this function in a child process and kills it.

@@ -1,5 +1,6 @@
 //! Updates and restarts of running packages: what they touch, what they refuse, and what they undo.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
@@ -48,7 +49,7 @@ fn an_update_touches_only_what_changed_and_is_undone_if_it_fails() {
     let changed = db + &sleeper("web", "1003");
     expect(update(&changed, &["--update"]), 4, "--restart");
     expect(update(&changed, RESTART), 0, "package 'app' runs");
-    assert!(matches!(pids(["1001", "1002", "1003"]), [db, None, Some(_)] if db == first[0]));
+    assert_matches!(pids(["1001", "1002", "1003"]), [db, None, Some(_)] if db == first[0]);
     assert_eq!(bench.token(), token);
 
     let (script, started) = (bench.lab.scratch().join("slow"), bench.lab.scratch().join("started"));

@@ -1,5 +1,6 @@
 //! Joining, removal of lost nodes, rejoining, join tokens, and concurrent operators.
 
+use std::assert_matches;
 use std::thread;
 
 use nix::sys::signal::Signal;
@@ -201,7 +202,7 @@ fn concurrent_commands_leave_one_owner_and_a_responsive_cluster() {
                 // Each command succeeds or conflicts with another; none may hang or crash.
                 scope.spawn(move || {
                     let (code, said) = bench.try_ctl(node, words);
-                    assert!(matches!(code, 0 | 1 | 4), "{words:?} on {node}: {code}: {said}");
+                    assert_matches!(code, 0 | 1 | 4, "{words:?} on {node}: {code}: {said}");
                 });
             }
         });

@@ -254,7 +254,7 @@ pub fn outages_of_a_pair_with_a_distant_witness_and_of_three_local_nodes() {
     let Some(near) = Bench::new_with_short_leases(&["n1", "n2", "n3"]).map(|bench| outages(&bench, ROUNDS)) else {
         return;
     };
-    let far = pair_and_witness(FAR).map(|bench| outages(&bench, ROUNDS)).unwrap_or_default();
+    let far = pair_and_witness(FAR).map_or_default(|bench| outages(&bench, ROUNDS));
     eprintln!("three near nodes: median {:?} of {near:?}", near[ROUNDS / 2]);
     eprintln!("a pair, and a witness {FAR:?} away: median {:?} of {far:?}", far[ROUNDS / 2]);
 }

@@ -87,7 +87,7 @@ impl Soak<'_> {
             self.administrator.respond(&copies);
             let in_sync = |role| copies.iter().any(|copy| copy["role"] == role && copy["status"] == "in_sync");
             let is_whole = in_sync("primary") && in_sync("replica") && site.pair.writer.has_written(since, 3);
-            is_whole.then_some(()).ok_or_else(|| format!("{copies:?}"))
+            is_whole.ok_or_else(|| format!("{copies:?}"))
         });
         let recovery = Moment::now().since(since);
         self.transactions.commit_long();

@@ -28,7 +28,7 @@ fn owners(bench: &Bench) -> Vec<(String, String)> {
 }
 
 fn owner(bench: &Bench, name: &str) -> String {
-    owners(bench).into_iter().find(|(package, _)| package == name).map(|(_, owner)| owner).unwrap_or_default()
+    owners(bench).into_iter().find(|(package, _)| package == name).map_or_default(|(_, owner)| owner)
 }
 
 /// Three nodes and no package.

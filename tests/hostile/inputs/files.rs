@@ -59,6 +59,6 @@ pub fn package_seeds() -> Vec<Vec<u8>> {
 
 pub fn config_seeds() -> Vec<Vec<u8>> {
     let example = include_str!("../../../conf/agent.toml");
-    let commented: String = example.lines().map(|l| l.strip_prefix("#= ").unwrap_or(l).to_owned() + "\n").collect();
+    let commented: String = example.lines().map(|l| l.trim_prefix("#= ").to_owned() + "\n").collect();
     vec![commented.into_bytes(), b"listen = \"[fd00::1]\"\nlinks = [\"x\"]\nagent_grace = \"1s\"\n".to_vec()]
 }

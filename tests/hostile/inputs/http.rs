@@ -1,5 +1,6 @@
 //! The API: arbitrary bytes on a connection, and well-formed requests with an arbitrary query and body.
 
+use std::assert_matches;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -251,7 +252,7 @@ pub fn run(bytes: &[u8]) -> bool {
     }
     let status = response.strip_prefix(b"HTTP/1.1 ").or(response.strip_prefix(b"HTTP/1.0 "));
     let status = status.unwrap_or_else(|| panic!("not HTTP: {}", String::from_utf8_lossy(&response)));
-    assert!(matches!(status.first(), Some(b'1'..=b'4')), "{}", String::from_utf8_lossy(&response));
+    assert_matches!(status.first(), Some(b'1'..=b'4'), "{}", String::from_utf8_lossy(&response));
     if status.first() == Some(&b'4') {
         assert_json_error(&response);
     }

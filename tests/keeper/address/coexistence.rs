@@ -1,6 +1,7 @@
 //! Floating addresses that share an interface with the node's own and other packages' addresses, in any order, and
 //! their routes.
 
+use std::assert_matches;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
 
@@ -213,7 +214,7 @@ fn an_address_that_is_added_and_deleted_between_starts_is_noticed() {
         for (name, (address, prefix)) in ["four", "six"].into_iter().zip(TWO) {
             add_address(ip(address), prefix);
             let refused = b.agent.ask(Op::StartIp { place: b.place(name, 100), ip: on_device(address, prefix) });
-            assert!(matches!(&refused, OperationOutcome::Failed { why } if why.contains("did not add")), "{refused:?}");
+            assert_matches!(&refused, OperationOutcome::Failed { why } if why.contains("did not add"));
             delete_address(ip(address), prefix);
             start(&mut b, name, on_device(address, prefix));
         }
@@ -234,7 +235,7 @@ fn a_copy_on_an_interface_that_is_down_is_deleted_and_prevents_a_start() {
             assert!(!has(address));
             add_address_to("down0", ip(address), prefix);
             let refused = b.agent.ask(Op::StartIp { place, ip: on_device(address, prefix) });
-            assert!(matches!(&refused, OperationOutcome::Failed { why } if why.contains("down0")), "{refused:?}");
+            assert_matches!(&refused, OperationOutcome::Failed { why } if why.contains("down0"));
         }
     });
 }

@@ -7,6 +7,7 @@ mod lateness;
 mod old_kernel;
 mod stand_in;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bench::{Bench, WHOSE, after, alive, namespace, parent, status, tree, until, wait_readable};
@@ -133,7 +134,7 @@ fn killing_the_leash_kills_everything_that_escaped_its_parent() {
     bench.leash.kill();
     assert_eq!(bench.next_gone(), End::Killed);
     assert!(all.iter().all(|pid| !alive(*pid)));
-    assert!(matches!(bench.begin(&bench.spec(&["/bin/true"])), Err(LeashError::Gone)));
+    assert_matches!(bench.begin(&bench.spec(&["/bin/true"])), Err(LeashError::Gone));
 }
 
 #[test]
@@ -182,9 +183,9 @@ fn a_signal_reaches_the_main_process() {
     let (op, _) = bench.start(&spec);
     bench.lines(1);
     bench.leash.signal(op, 15).unwrap();
-    assert!(matches!(bench.next(), LeashEvent::Exited { exit: Exit::Code(3), .. }));
+    assert_matches!(bench.next(), LeashEvent::Exited { exit: Exit::Code(3), .. });
     assert_eq!(bench.log(), "up\nbye\n");
-    assert!(matches!(bench.leash.signal(op, 15), Err(LeashError::NotRunning { .. })), "its number may be another's");
+    assert_matches!(bench.leash.signal(op, 15), Err(LeashError::NotRunning { .. }), "its number may be another's");
 }
 
 #[test]
@@ -207,7 +208,7 @@ fn an_exec_failure_is_reported_with_its_step() {
         assert!(fault.to_string().contains(names), "{fault}");
     }
     let long = "x".repeat(200_000);
-    assert!(matches!(bench.begin(&bench.spec(&["/bin/echo", &long])), Err(LeashError::TooLarge { .. })));
+    assert_matches!(bench.begin(&bench.spec(&["/bin/echo", &long])), Err(LeashError::TooLarge { .. }));
     assert_eq!(bench.run(&bench.spec(&["true"])), Exit::Code(0), "found in PATH, and no worse for the failures");
 }
 
@@ -283,7 +284,7 @@ fn a_program_runs_as_the_user_it_is_given() {
         }
         // A user namespace may map only one user.
         LeashEvent::Refused { fault, .. } => {
-            assert!(matches!(fault.step, ExecStep::Groups | ExecStep::Group | ExecStep::User), "{fault}");
+            assert_matches!(fault.step, ExecStep::Groups | ExecStep::Group | ExecStep::User, "{fault}");
             test_support::skip!("users cannot be changed here (euid {}): {fault}", geteuid());
         }
         other => panic!("{other:?}"),
@@ -339,10 +340,8 @@ fn an_exit_reports_whether_processes_remain() {
         let spec = bench.spec(&["/bin/sh", "-c", script]);
         bench.start(&spec);
         let exited = bench.next();
-        assert!(
-            matches!(exited, LeashEvent::Exited { exit: Exit::Code(0), left_others, .. } if left_others == left),
-            "{script}: {exited:?}"
-        );
+        assert_matches!(exited, LeashEvent::Exited { exit: Exit::Code(0), left_others, .. } if left_others == left,
+            "{script}: {exited:?}");
     }
 }
 

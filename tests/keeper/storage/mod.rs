@@ -6,6 +6,7 @@
 mod disk;
 mod lost;
 
+use std::assert_matches;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command};
@@ -109,7 +110,7 @@ fn a_program_sees_it(root: Root, test: &str) {
     assert_eq!((disk.mounts(), disk.layers(), disk.is_free()), (0, 0, true));
     let seen = std::fs::read_to_string(format!("/proc/{other}/mountinfo")).unwrap();
     assert!(!seen.contains(&disk.device), "unmounted there too: {seen}");
-    assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }), "the bystander is of the same package here");
+    assert_matches!(release(&mut b), OperationOutcome::Refused { .. }, "the bystander is of the same package here");
 
     // Mount again with the next token. The data is preserved.
     let next = b.place("filesystem", TOKEN + 1);
@@ -141,9 +142,9 @@ fn a_busy_filesystem_is_held_until_its_reported_user_exits() {
         let why = failed(stop(&mut b, &place));
         assert!(why.contains(&format!("{} has its working directory there", mount_user.named())), "{why}");
         assert_eq!(disk.mounts(), 1, "never lazily");
-        assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
+        assert_matches!(release(&mut b), OperationOutcome::Refused { .. });
         let refused = b.agent.ask(Op::StartProgram { place: b.place("program", TOKEN), program: b.script("true") });
-        assert!(matches!(refused, OperationOutcome::Refused { .. }), "{refused:?}");
+        assert_matches!(refused, OperationOutcome::Refused { .. });
         mount_user.end();
         eventually("an unmount by itself", || disk.is_free().then_some(()));
         assert_eq!(stop(&mut b, &place), OperationOutcome::Ok);
@@ -180,7 +181,7 @@ fn a_mount_in_another_namespace_fails_the_stop() {
         let expected =
             format!("mounted at {} in the mount namespace of {}", disk.mount_point().display(), mount_user.named());
         assert!(why.contains(&expected), "{why}");
-        assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
+        assert_matches!(release(&mut b), OperationOutcome::Refused { .. });
         mount_user.end();
         eventually("a free device", || matches!(stop(&mut b, &place), OperationOutcome::Ok).then_some(()));
         assert!(disk.is_free());
@@ -197,7 +198,7 @@ fn a_frozen_filesystem_is_never_reported_as_stopped() {
         }
         let why = failed(stop(&mut b, &place));
         assert!(why.contains("fsfreeze -u"), "the remedy: {why}");
-        assert!(matches!(release(&mut b), OperationOutcome::Refused { .. }));
+        assert_matches!(release(&mut b), OperationOutcome::Refused { .. });
         assert!(!disk.is_free());
         // The remedy works.
         let elsewhere = disk.mount_at("elsewhere");
@@ -228,7 +229,7 @@ fn lease_expiry_kills_the_program_and_unmounts_the_filesystem() {
         b.agent.over_session(session);
         assert!(disk.is_free(), "over only when nothing is left");
         let refused = start(&mut b, &place, disk.filesystem());
-        assert!(matches!(refused, OperationOutcome::Refused { .. }), "{refused:?}");
+        assert_matches!(refused, OperationOutcome::Refused { .. });
     });
 }
 
@@ -323,8 +324,9 @@ fn a_device_or_mount_point_of_another_package_is_refused_whatever_its_name_and_s
         assert!(why.contains("of package 'p'") && why.contains(&device_alias), "{why}");
         assert_eq!(disk.mounts(), 1);
         let release = Op::Release { package: late.package.clone(), token: late.token };
-        assert!(
-            matches!(b.agent.ask(release.clone()), OperationOutcome::Refused { .. }),
+        assert_matches!(
+            b.agent.ask(release.clone()),
+            OperationOutcome::Refused { .. },
             "no other node may get it meanwhile"
         );
         assert_eq!(stop(&mut b, &place), OperationOutcome::Ok);
@@ -345,10 +347,7 @@ fn a_manual_mount_survives_a_refused_start_and_a_keeper_restart() {
         let why = failed(start(&mut b, &place, disk.filesystem()));
         assert!(why.contains("in use on this node") && why.contains("pkgctl does not interrupt it"), "{why}");
         assert_eq!(disk.mounts(), 1);
-        assert!(
-            matches!(release(&mut b), OperationOutcome::Refused { .. }),
-            "another node must not mount it meanwhile"
-        );
+        assert_matches!(release(&mut b), OperationOutcome::Refused { .. }, "another node must not mount it meanwhile");
 
         b.keeper.signal(Signal::SIGKILL);
         b.keeper.wait();
@@ -390,10 +389,7 @@ fn a_failed_mount_is_explained_and_leaves_nothing() {
         let elsewhere = disk.mount_at("elsewhere");
         let why = failed(start(&mut b, &place, disk.filesystem()));
         assert!(why.contains("in use on this node") && why.contains("elsewhere"), "{why}");
-        assert!(
-            matches!(release(&mut b), OperationOutcome::Refused { .. }),
-            "another node must not mount it meanwhile"
-        );
+        assert_matches!(release(&mut b), OperationOutcome::Refused { .. }, "another node must not mount it meanwhile");
         pkgctl::host::mounts::unmount(elsewhere.to_str().unwrap()).unwrap();
         eventually("a free device", || matches!(stop(&mut b, &place), OperationOutcome::Ok).then_some(()));
         for (storage, words) in [

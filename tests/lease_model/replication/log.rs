@@ -1,5 +1,6 @@
 //! The production state machine, memoised on the part of its state that replication depends on.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use pkgctl::engine::command::{Entry, NewNode, ReleaseOutcome};
@@ -149,7 +150,7 @@ impl Logs {
                 for (revision, change) in late {
                     let reply =
                         append(&mut state, Command::ChangeReplication { package: package.clone(), revision, change });
-                    assert!(matches!(reply, Reply::Rejected(_)), "a late {proposal:?} of node {at}: {reply:?}");
+                    assert_matches!(reply, Reply::Rejected(_), "a late {proposal:?} of node {at}: {reply:?}");
                 }
             }
             assert_eq!(state.replication, known.state.replication);
@@ -229,7 +230,7 @@ impl Logs {
     /// The fields of the history are private, but it can be serialized.
     fn adopted(&self, state: &State) -> Vec<NodeId> {
         let history = serde_json::to_value(state.copy_history.get(&self.package)).unwrap();
-        history.get("adopted").map(|nodes| serde_json::from_value(nodes.clone()).unwrap()).unwrap_or_default()
+        history.get("adopted").map_or_default(|nodes| serde_json::from_value(nodes.clone()).unwrap())
     }
 
     fn summarize(&self, state: &State) -> Summary {

@@ -97,7 +97,7 @@ impl World {
     pub fn turn(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         let (held, voted) = (of.clock.holder(self.now), of.clock.voter(self.now));
-        let renewals = of.holder.as_mut().map(|h| h.poll(held, &of.knowledge)).unwrap_or_default();
+        let renewals = of.holder.as_mut().map_or_default(|h| h.poll(held, &of.knowledge));
         let notices = of.promiser.poll(voted, &of.knowledge);
         let jitter = Duration::from_millis(self.rng.below(20));
         let heals = of.promiser.wants_voter_up(voted, jitter);

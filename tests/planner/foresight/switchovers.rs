@@ -2,6 +2,8 @@
 //!
 //! `PKGCTL_FORESIGHT_SEED=N` replays one seed of the property with every entry.
 
+use std::assert_matches;
+
 use pkgctl::engine::placement::Barred;
 use pkgctl::engine::preflight::targets;
 use pkgctl::package::Failback;
@@ -303,7 +305,7 @@ fn a_move_is_rejected_if_another_one_has_taken_its_place() {
     let token = world.state.packages[&name(2)].last_token;
     assert!(world.request_move(&name(1), NodeId(3)));
     let reply = world.commit(Command::MovePackage { package: name(2), token, to: NodeId(3), why: "stale".into() });
-    assert!(matches!(reply, Reply::Rejected(_)), "{reply:?}");
+    assert_matches!(reply, Reply::Rejected(_));
 }
 
 #[test]

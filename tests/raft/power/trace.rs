@@ -53,7 +53,7 @@ const CALLS: &str = "openat,pwrite64,write,fdatasync,fsync,ftruncate,rename,rena
 pub fn available() -> Result<(), String> {
     let tried = Command::new("strace").args(["-o", "/dev/null", "true"]).output();
     let tried = tried.map_err(|e| format!("strace: {e} (Debian package strace)"))?;
-    if tried.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&tried.stderr).into_owned()) }
+    if tried.status.success() { Ok(()) } else { Err(String::from_utf8_lossy_owned(tried.stderr)) }
 }
 
 /// Runs a command under strace. Returns its output and its operations on files below `dir`, ordered by start time.

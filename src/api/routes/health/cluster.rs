@@ -61,7 +61,7 @@ pub(super) fn findings(state: &State, inputs: &Inputs) -> Vec<Finding> {
 }
 
 fn by_whom(Directive { by, since, until }: &Directive) -> String {
-    let until = until.map(|until| format!(" until {}", until.utc())).unwrap_or_default();
+    let until = until.map_or_default(|until| format!(" until {}", until.utc()));
     format!("by {by} at {}{until}", since.utc())
 }
 
@@ -119,6 +119,8 @@ fn standalone(state: &State) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::state::Session;
     use crate::engine::{Nonce, SessionId};
@@ -138,7 +140,7 @@ mod tests {
         state.watchdogs.insert(NodeId(1), Watchdog::Unusable { why: why() });
         state.watchdogs.insert(NodeId(2), Watchdog::Starved { why: why() });
         let all = watchdogs(&state, &Local::default());
-        assert!(matches!(&all[..], [one] if one.cause.contains("it last reported that it is being reset")), "{all:?}");
+        assert_matches!(&all[..], [one] if one.cause.contains("it last reported that it is being reset"), "{all:?}");
         start(&mut state, &[1, 2]);
         let all = watchdogs(&state, &Local::default());
         assert!(all.len() == 2 && all.iter().all(|one| !one.cause.contains("last reported")), "{all:?}");

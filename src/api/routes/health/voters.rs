@@ -69,7 +69,7 @@ fn answering(state: &State, leader: &RaftStatus) -> BTreeSet<NodeId> {
 
 /// Findings about reduced failure tolerance.
 pub(super) fn findings(state: &State, inputs: &Inputs) -> Vec<Finding> {
-    let answering = inputs.leader.as_ref().map(|leader| answering(state, leader)).unwrap_or_default();
+    let answering = inputs.leader.as_ref().map_or_default(|leader| answering(state, leader));
     too_few(state).into_iter().chain(absent_voters(state, &inputs.local, &answering)).collect()
 }
 

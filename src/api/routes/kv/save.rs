@@ -44,7 +44,7 @@ pub(super) async fn save<D: Backend>(
 /// Streams the keys of `range` in `state`.
 pub(in crate::api::routes) fn saved(state: &ClusterState, range: Range) -> Response {
     let tree = state.kv.clone();
-    let cluster = state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default();
+    let cluster = state.cluster.as_ref().map_or_default(|cluster| cluster.id);
     let head = KvSaved { cluster, revision: state.applied, keys: tree.range(&range).count() as u64 };
     let rest = Export { tree, range: Some(range), head: Some(head) };
     let body = Body::from_stream(stream::unfold(rest, async |rest| rest.next()));

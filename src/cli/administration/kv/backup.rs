@@ -191,7 +191,7 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
         }
     };
     let mut sum = Context::new(&SHA256);
-    let first = next()?.map(|(_, line)| line).unwrap_or_default();
+    let first = next()?.map_or_default(|(_, line)| line);
     let bad_header = |e: serde_json::Error| format!("line 1 is not a backup header: {e}");
     let Outline { format, version, cluster, dir, revision, keys } =
         serde_json::from_slice(&first).map_err(bad_header)?;

@@ -64,7 +64,7 @@ fn outcome<T: serde::de::DeserializeOwned>(answer: HttpResponse) -> Result<T, Fa
         _ => None,
     };
     let Some(failure) = failure else { return value(answer) };
-    let current_value = failure.found.as_ref().map(|found| format!("; {}", current_value(found))).unwrap_or_default();
+    let current_value = failure.found.as_ref().map_or_default(|found| format!("; {}", current_value(found)));
     let message = format!("{}{current_value}", failure.message);
     match failure.code.as_str() {
         "no_such_key" => Err(Failed::no_such_key(message)),

@@ -279,6 +279,8 @@ fn token(given: &str) -> Result<Token, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::cli::args::{Args, VerbArgs};
 
@@ -298,7 +300,7 @@ mod tests {
             let Kv::If(verb) = parsed(&["if", "key", word, "-5", "set", "-6"]) else { panic!("it is an if") };
             assert_eq!((verb.sign, verb.value.as_str(), verb.new.as_deref()), (sign, "-5", Some("-6")));
         }
-        assert!(matches!(parsed(&["if", "key", "=", "x", "unset"]), Kv::If(If { act: ConditionalChange::Unset, .. })));
+        assert_matches!(parsed(&["if", "key", "=", "x", "unset"]), Kv::If(If { act: ConditionalChange::Unset, .. }));
         for words in [["if", "key", "~", "x", "set", "y"].as_slice(), &["if", "key", "=", "x", "set"]] {
             assert!(Args::try_parse_from(["pkgctl", "kv"].iter().chain(words)).is_err(), "{words:?}");
         }

@@ -62,7 +62,7 @@ enum Lost {
 }
 
 async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<LogIndex>) -> Result<(), Lost> {
-    let from = after.map(|after| format!("?after={after}")).unwrap_or_default();
+    let from = after.map_or_default(|after| format!("?after={after}"));
     let target = match meant {
         Meant::Key(key) => Route::KvWatch.of(&url_encode(key.as_str())).query(&from),
         Meant::Below(range) => Route::KvWatch.of(&below(range)).query(&from),
@@ -137,7 +137,7 @@ fn put(out: &Out, item: &KvItem) -> Result<(), Failed> {
     if out.is_json() {
         return out.line(&serde_json::json!({"event": "put", "item": item}).to_string());
     }
-    let value = item.value.as_ref().map(|value| escape::line(value.0.bytes())).unwrap_or_default();
+    let value = item.value.as_ref().map_or_default(|value| escape::line(value.0.bytes()));
     out.line(&format!("{} put {} {value}", item.revision, item.key))
 }
 

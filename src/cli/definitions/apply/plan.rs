@@ -135,8 +135,7 @@ fn step(name: &PackageName, file: Option<&PackageFile>, old: Option<&PackageDeta
         (Some(_), None) => (Action::Create, String::new(), Vec::new()),
         (None, _) => (Action::Delete, String::new(), Vec::new()),
     };
-    let interruption =
-        file.zip(old).map(|(file, old)| interruption(&old.definition, &file.definition)).unwrap_or_default();
+    let interruption = file.zip(old).map_or_default(|(file, old)| interruption(&old.definition, &file.definition));
     Step { name: name.clone(), action, file: file.map(|file| file.path.clone()), diff, restarts, interruption }
 }
 

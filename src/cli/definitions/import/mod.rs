@@ -81,7 +81,7 @@ pub(in crate::cli) fn import_with(out: &Out, verb: &ImportArgs, verbose: bool) -
 fn read_source(path: &Path) -> io::Result<String> {
     read(path, SOURCE_LIMIT).or_else(|error| match error.kind() {
         io::ErrorKind::InvalidData => {
-            bounded::text(String::from_utf8_lossy(&bounded::read_file(path, SOURCE_LIMIT)?).into_owned().into_bytes())
+            bounded::text(String::from_utf8_lossy_owned(bounded::read_file(path, SOURCE_LIMIT)?).into_bytes())
         }
         _ => Err(error),
     })

@@ -202,7 +202,7 @@ impl Source<'_> {
     }
 
     async fn get(&self, query: &str) -> Result<Part, Failed> {
-        let node = self.node.map(|node| format!("&node={node}")).unwrap_or_default();
+        let node = self.node.map_or_default(|node| format!("&node={node}"));
         let answer = self.client.get_raw(Route::PackageLog.of(self.package).query(&format!("{query}{node}"))).await?;
         let Some(offset) = answer.header(NEXT_OFFSET).and_then(|text| text.parse().ok()) else {
             return Err(Failed::outcome("the agent's response does not include the next log offset".to_owned()));

@@ -70,7 +70,7 @@ fn format_candidate(candidate: &CompletionCandidate) -> Option<String> {
     if value.contains(char::is_control) {
         return None;
     }
-    let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
+    let help = candidate.get_help().map_or_default(ToString::to_string);
     Some(format!("{value}\t{}\n", help.lines().next().unwrap_or_default()))
 }
 

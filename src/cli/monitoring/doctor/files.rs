@@ -62,7 +62,7 @@ fn describe(version: &FileVersion, all: &[FileVersion]) -> String {
         FileState::BrokenLink => "a broken link",
         FileState::Missing => "missing",
     };
-    let time = version.modified.map(|time| format!(" (modified {})", format_timestamp(time))).unwrap_or_default();
+    let time = version.modified.map_or_default(|time| format!(" (modified {})", format_timestamp(time)));
     format!("{what} on {}{time}", list(&version.nodes))
 }
 

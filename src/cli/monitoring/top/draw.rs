@@ -125,7 +125,7 @@ fn packages(frame: &mut Frame, screen: &Screen, area: Rect, now: WallMillis) {
     let listed = screen.listed();
     let row = |package: &&PackageSummary| {
         let owner = package.owner.as_ref().map_or("-", NodeName::as_str).to_owned();
-        let at = package.since.map(|at| since(now, at)).unwrap_or_default();
+        let at = package.since.map_or_default(|at| since(now, at));
         let state = if screen.overview.stale {
             Cell::from(format!("was {}", package.state.word())).style(dim())
         } else {
@@ -201,8 +201,8 @@ fn question(forecast: &Result<Forecast, String>) -> Vec<Line<'static>> {
 }
 
 fn package(Detail { view, past }: &Detail, now: WallMillis) -> Vec<Line<'static>> {
-    let owner = view.owner.as_ref().map(|owner| format!(" on {owner}")).unwrap_or_default();
-    let at = view.since.map(|at| format!(", {}", since(now, at))).unwrap_or_default();
+    let owner = view.owner.as_ref().map_or_default(|owner| format!(" on {owner}"));
+    let at = view.since.map_or_default(|at| format!(", {}", since(now, at)));
     let mut text =
         vec![Line::styled(format!("{}{owner}{at}: {}", view.state.word(), view.reason), bold()), Line::default()];
     for one in &view.resources {

@@ -301,6 +301,8 @@ fn action(key: KeyCode, name: PackageName) -> Effect {
 
 #[cfg(test)]
 pub mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// A cluster of three nodes with these packages. The prefix `!` marks a package as unavailable.
@@ -362,7 +364,7 @@ pub mod tests {
         for key in ["n", "\n"] {
             screen.apply(previewed(Ok(Forecast::default())));
             assert_eq!(press(&mut screen, key), Effect::Nothing);
-            assert!(matches!(press(&mut screen, "m"), Effect::Preview(_)));
+            assert_matches!(press(&mut screen, "m"), Effect::Preview(_));
         }
         press(&mut screen, "h");
         screen.apply(previewed(Ok(Forecast::default())));

@@ -80,7 +80,7 @@ pub(in crate::engine::apply) fn restart(step: &mut Step, package: &PackageName) 
 fn begin(step: &mut Step, baseline: Baseline, kind: RolloutKind) {
     let state = &mut *step.state;
     let package = baseline.definition.name.clone();
-    let missed = state.rollouts.remove(&package).map(|previous| previous.missed).unwrap_or_default();
+    let missed = state.rollouts.remove(&package).map_or_default(|previous| previous.missed);
     let Some(entry) = state.packages.get(&package) else { return };
     let pending = targets(state, entry, &baseline, kind);
     if pending.is_empty() && missed.is_empty() {

@@ -32,7 +32,7 @@ pub(super) fn capture_undo(state: &State, entry: &PackageEntry) -> Option<Undo> 
         return None;
     }
     let containment = state.containment.get(&entry.definition.name);
-    let exempt = containment.map(|containment| containment.exempt.clone()).unwrap_or_default();
+    let exempt = containment.map_or_default(|containment| containment.exempt.clone());
     Some(Undo { eligibility: entry.eligibility.clone(), exempt })
 }
 

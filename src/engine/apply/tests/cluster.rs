@@ -1,5 +1,7 @@
 //! The cluster, join tokens, nodes.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX};
 use crate::engine::event::{Event, LEDGER_MAX, TEXT_MAX_BYTES};
@@ -26,7 +28,7 @@ fn an_entry_at_or_below_the_applied_index_changes_nothing() {
     let entry =
         Entry { wall: WallMillis(1), by: "x".into(), command: Command::RunPackage { package: p1(), node: None } };
     let applied = apply(&mut log.state, before.applied, &entry);
-    assert!(matches!(applied.reply, Reply::Rejected(Rejected::Invalid(_))));
+    assert_matches!(applied.reply, Reply::Rejected(Rejected::Invalid(_)));
     assert_eq!(log.state, before);
 }
 
@@ -35,7 +37,7 @@ fn a_join_token_admits_one_node_and_a_repeated_request_returns_the_same_id() {
     let mut log = Log::three();
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(10_000_000) });
     let first = log.say(join(3, digest(2), 9));
-    assert!(matches!(first, Reply::Node(_)), "{first:?}");
+    assert_matches!(first, Reply::Node(_));
     assert_eq!(log.say(join(3, digest(2), 9)), first);
     assert_eq!(log.refused(join(4, digest(2), 10)), Rejected::TokenUnknown);
 }
@@ -89,7 +91,7 @@ fn a_witness_cannot_be_listed_or_receive_packages() {
     let node = NewNode { witness: true, ..new_node(3) };
     let command = Command::AddNode { node, token: digest(2), request: Nonce(9) };
     assert_eq!(command.level(), Level::SECOND, "others would give it packages");
-    assert!(matches!(log.say(command), Reply::Node(_)));
+    assert_matches!(log.say(command), Reply::Node(_));
     let definition = package("p2", "10.0.0.101", &[0, 3]);
     let refused = log.refused(Command::DefinePackage { definition, replaces: None });
     assert!(refused.to_string().contains("lists n4, a witness"), "{refused}");
@@ -222,7 +224,7 @@ fn a_leaving_node_receives_no_packages_and_is_deleted_once_it_owns_none() {
         log.state.lease_sets.values_mut().for_each(|set| set.retain(|member| *member != leaves));
         log.say(Command::ForgetNode { node: leaves })
     };
-    assert!(matches!(without_votes(&mut log), Reply::Rejected(_)), "it owns a package");
+    assert_matches!(without_votes(&mut log), Reply::Rejected(_), "it owns a package");
     let keep = Command::KeepNode { node: node_name(0) };
     assert_eq!((log.say(keep.clone()), log.say(keep)), (Reply::Node(leaves), Reply::Already));
     assert!(log.state.leaving.is_empty() && log.state.packages[&p1()].owner.is_some());
@@ -246,9 +248,9 @@ fn removing_a_live_node_is_refused_if_quorum_would_be_lost() {
     log.state.raft_voters = log.nodes.iter().copied().collect();
     log.state.sessions.retain(|_, session| session.node != log.nodes[2]);
     let needed = log.refused(Command::RemoveNode { node: node_name(1) });
-    assert!(matches!(&needed, Rejected::NodeNeeded { voters: 2, there: 1, absent, .. } if absent == "n3"), "{needed}");
-    assert!(matches!(log.say(Command::RemoveNode { node: node_name(2) }), Reply::Node(_)), "it is down");
-    assert!(matches!(log.say(Command::RemoveNode { node: node_name(1) }), Reply::Node(_)));
+    assert_matches!(&needed, Rejected::NodeNeeded { voters: 2, there: 1, absent, .. } if absent == "n3", "{needed}");
+    assert_matches!(log.say(Command::RemoveNode { node: node_name(2) }), Reply::Node(_), "it is down");
+    assert_matches!(log.say(Command::RemoveNode { node: node_name(1) }), Reply::Node(_));
 }
 
 #[test]
@@ -262,7 +264,7 @@ fn the_removal_check_counts_unresponsive_voters_as_down() {
     };
     assert_eq!(ask(&log.state, 1, &[]), Ok(()));
     let needed = ask(&log.state, 1, &[third]).unwrap_err();
-    assert!(matches!(&needed, Rejected::NodeNeeded { voters: 2, there: 1, absent, .. } if absent == "n3"), "{needed}");
+    assert_matches!(&needed, Rejected::NodeNeeded { voters: 2, there: 1, absent, .. } if absent == "n3", "{needed}");
     assert_eq!(ask(&log.state, 2, &[third]), Ok(()), "it is the silent one that goes");
     assert_eq!(ask(&log.state, 1, &[second, third]), Ok(()), "it makes no majority smaller");
     assert_eq!(ask(&log.state, 3, &[third]), Ok(()), "that there is no such node is for the log to say");
@@ -309,7 +311,7 @@ fn an_operator_is_admitted_until_revoked_and_its_name_is_never_given_again() {
     assert_eq!(log.say(Command::RevokeOperator { name: name.clone() }), Reply::Already);
     assert!(!log.state.admits_operator(&name));
     let again = log.say(Command::AdmitOperator { name, grant: None });
-    assert!(matches!(again, Reply::Rejected(Rejected::OperatorRevoked { .. })), "{again:?}");
+    assert_matches!(again, Reply::Rejected(Rejected::OperatorRevoked { .. }));
     let stranger = log.say(Command::RevokeOperator { name: ClientName::new("bob").unwrap() });
-    assert!(matches!(stranger, Reply::Rejected(Rejected::NoSuchOperator { .. })), "{stranger:?}");
+    assert_matches!(stranger, Reply::Rejected(Rejected::NoSuchOperator { .. }));
 }

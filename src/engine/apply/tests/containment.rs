@@ -1,5 +1,7 @@
 //! Exemptions for resources stored before level 3, and the effects of a copy on a standby.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
 use crate::engine::placement::{Barred, place};
@@ -13,7 +15,7 @@ fn update(log: &mut Log, change: impl FnOnce(&mut ProgramResource)) {
     let Kind::Program(program) = &mut definition.resources[1].kind else { panic!("not a program") };
     change(program);
     let replaces = Some(log.state.packages[&p1()].revision);
-    assert!(matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_)));
+    assert_matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_));
 }
 
 #[test]

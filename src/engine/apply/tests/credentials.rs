@@ -1,5 +1,7 @@
 //! Join tokens, users' keys and the rotation of the CA.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::credentials::{CredentialChange, Issuer, NewCa, Stage, USER_KEYS_MAX, UserCertificate};
 use crate::engine::operator::{ClientName, Grant, Role};
@@ -94,8 +96,8 @@ fn a_token_request_that_races_with_a_revocation_is_refused_and_a_short_id_matche
     let mut log = Log::with_admin();
     log.issue_token(2, 0, None);
     log.say(Command::RevokeOperator { name: alice() });
-    assert!(matches!(log.issue_token(1, 0, Some(alice())), Reply::Rejected(_)));
-    assert!(matches!(log.credential(CredentialChange::CancelToken { id: String::new() }), Reply::Rejected(_)));
+    assert_matches!(log.issue_token(1, 0, Some(alice())), Reply::Rejected(_));
+    assert_matches!(log.credential(CredentialChange::CancelToken { id: String::new() }), Reply::Rejected(_));
 }
 
 #[test]
@@ -163,7 +165,7 @@ fn each_stage_of_a_ca_rotation_waits_for_every_member() {
             assert!(log.state.is_ca_ending(None));
             assert_eq!(log.state.is_ca_ending(log.state.credentials.ca_since), signer.is_empty());
             assert_eq!((log.state.ca_rotation_turn(), log.state.key_step()), (Some(log.nodes[at]), None));
-            assert!(matches!(log.issue_token(1, 0, None), Reply::Rejected(Rejected::CaRotation { .. })));
+            assert_matches!(log.issue_token(1, 0, None), Reply::Rejected(Rejected::CaRotation { .. }));
             log.confirm_stage(at);
         }
         let late = CredentialChange::ConfirmStage { node: log.nodes[0], since: first, secret: None };
@@ -186,5 +188,5 @@ fn removing_the_absent_member_ends_the_stage() {
     log.confirm_stage(0);
     log.confirm_stage(1);
     log.remove_third();
-    assert!(matches!(log.state.credentials.rotation.unwrap().stage, Stage::Reissue { .. }));
+    assert_matches!(log.state.credentials.rotation.unwrap().stage, Stage::Reissue { .. });
 }

@@ -1,5 +1,7 @@
 //! Reports on every-node resources.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::everywhere::{LocalHealth, LocalReport, condition};
 use crate::engine::view::package_view;
@@ -46,7 +48,7 @@ fn reports_require_a_listed_node_and_are_dropped_with_the_session_or_resource() 
         LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources: vec![], note: String::new() };
     let node = log.nodes[2];
     let stranger = Command::SayCondition { package: p1(), node, report: Some(report), steps: Vec::new() };
-    assert!(matches!(log.refused(stranger), Rejected::NodeNotListed { .. }));
+    assert_matches!(log.refused(stranger), Rejected::NodeNotListed { .. });
 
     for at in [0, 1].iter() {
         drop(say(&mut log, *at, LocalHealth::Well, "running"));

@@ -1,5 +1,7 @@
 //! Fencing: which packages must wait for it, and what ends the wait.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice, TIMEOUT_DEFAULT};
 use crate::package::FilesystemResource;
@@ -41,7 +43,7 @@ fn redefine(log: &mut Log, unenforced: bool) {
     }
     let replaces = Some(log.state.packages[&p1()].revision);
     let reply = log.say(Command::DefinePackage { definition, replaces });
-    assert!(matches!(reply, Reply::Revision(_)), "{reply:?}");
+    assert_matches!(reply, Reply::Revision(_));
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn an_owner_that_takes_over_during_an_update_is_fenced_for_the_previous_definiti
     log.release(0, token, ReleaseOutcome::Stopped);
     let token = log.assign(0);
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
-    assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(moving), Rejected::AwaitsFencing { .. });
 }
 
 /// Node 0 has a fence device and owns p1, which has an unfenced filesystem.
@@ -80,7 +82,7 @@ fn a_reported_escape_lowers_the_guarantee_and_the_takeover_waits_even_if_it_is_w
         assert_eq!(log.say(Command::ReportContainment { package: p1(), node, report }), Reply::Done);
         assert_eq!(log.state.guarantee(&log.state.packages[&p1()], &resource).word(), guarantee);
         let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
-        assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+        assert_matches!(log.refused(moving), Rejected::AwaitsFencing { .. });
     }
 }
 
@@ -88,12 +90,12 @@ fn a_reported_escape_lowers_the_guarantee_and_the_takeover_waits_even_if_it_is_w
 fn expiry_starts_the_fencing_wait_and_refuses_an_early_takeover() {
     let (mut log, token) = unenforced();
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
-    assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(moving), Rejected::AwaitsFencing { .. });
     let plain = log.expire(0, &[1, 2], vec![]);
     assert_eq!(log.say(plain), Reply::Done);
     let awaiting = log.state.awaiting[&p1()];
     assert_eq!((awaiting.node, awaiting.session), (log.nodes[0], log.sessions[0]));
-    assert!(matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. });
 }
 
 #[test]
@@ -115,7 +117,7 @@ fn an_owner_of_an_older_unenforced_definition_must_still_be_fenced() {
     let (mut log, token) = unenforced();
     redefine(&mut log, false);
     let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
-    assert!(matches!(log.refused(moving), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(moving), Rejected::AwaitsFencing { .. });
     // The next ownership runs only the new definition.
     log.release(0, token, ReleaseOutcome::Stopped);
     let token = log.assign(0);
@@ -140,18 +142,18 @@ fn superseding_a_session_requires_no_fencing() {
     let old = log.sessions[0];
     log.register(0, Some(old));
     assert!(log.state.awaiting.is_empty());
-    assert!(matches!(log.say(assign(&log)), Reply::Token(_)));
+    assert_matches!(log.say(assign(&log)), Reply::Token(_));
 }
 
 fn begin(log: &Log) -> Command {
     let node = log.nodes[0];
-    let after = log.state.fencing.get(&node).map(|f| f.begun).unwrap_or_default();
+    let after = log.state.fencing.get(&node).map_or_default(|f| f.begun);
     Command::BeginFence { node, after, why: "p1 waits".to_owned() }
 }
 
 fn end(log: &Log, outcome: FenceOutcome) -> Command {
     let node = log.nodes[0];
-    Command::EndFence { node, begun: log.state.fencing.get(&node).map(|f| f.begun).unwrap_or_default(), outcome }
+    Command::EndFence { node, begun: log.state.fencing.get(&node).map_or_default(|f| f.begun), outcome }
 }
 
 fn fenced(log: &Log) -> FenceOutcome {
@@ -167,17 +169,17 @@ fn assign(log: &Log) -> Command {
 fn a_waiting_package_is_not_assigned_until_its_old_owner_is_fenced() {
     let (mut log, _) = waiting();
     let before = log.next();
-    assert!(matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. });
     assert_eq!(log.say(begin(&log)), Reply::Done);
-    assert!(matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. });
     let failed = end(&log, FenceOutcome::Failed { why: "no route".to_owned() });
     assert_eq!(log.say(failed), Reply::Done);
-    assert!(matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(assign(&log)), Rejected::AwaitsFencing { .. });
     assert!(log.state.fence_wait(&p1()).unwrap().contains("no route"));
     log.say(begin(&log));
     let done = end(&log, fenced(&log));
     assert_eq!(log.say(done), Reply::Done);
-    assert!(matches!(log.say(assign(&log)), Reply::Token(_)));
+    assert_matches!(log.say(assign(&log)), Reply::Token(_));
     assert_eq!(log.event_kinds(before), ["fencing", "fence_failed", "fencing", "fenced", "unowned", "assigned"]);
 }
 
@@ -188,8 +190,8 @@ fn the_result_of_a_superseded_attempt_is_refused() {
     let first = end(&log, fenced(&log));
     let old = begin(&log);
     log.say(begin(&log));
-    assert!(matches!(log.refused(first), Rejected::Invalid(_)));
-    assert!(matches!(log.refused(old), Rejected::Invalid(_)), "two leaders do not both begin");
+    assert_matches!(log.refused(first), Rejected::Invalid(_));
+    assert_matches!(log.refused(old), Rejected::Invalid(_), "two leaders do not both begin");
     assert!(log.state.awaiting.contains_key(&p1()));
 }
 
@@ -198,8 +200,8 @@ fn a_confirmation_ends_the_wait_and_is_refused_if_no_package_waits() {
     let (mut log, _) = waiting();
     let confirm = || Command::ConfirmFence { node: node_name(0) };
     assert_eq!(log.say(confirm()), Reply::Done);
-    assert!(matches!(log.say(assign(&log)), Reply::Token(_)));
-    assert!(matches!(log.refused(confirm()), Rejected::NobodyWaits { .. }));
+    assert_matches!(log.say(assign(&log)), Reply::Token(_));
+    assert_matches!(log.refused(confirm()), Rejected::NobodyWaits { .. });
 }
 
 #[test]
@@ -209,7 +211,7 @@ fn a_new_session_of_the_node_itself_ends_the_wait() {
     log.register(0, None);
     assert!(log.state.awaiting.is_empty());
     assert!(log.state.fencing.is_empty(), "nobody waits for the attempt");
-    assert!(matches!(log.say(assign(&log)), Reply::Token(_)));
+    assert_matches!(log.say(assign(&log)), Reply::Token(_));
 }
 
 #[test]
@@ -231,11 +233,11 @@ fn a_package_that_waits_is_not_deleted_and_its_node_not_removed() {
     log.stop(StopScope::Everywhere);
     let revision = log.state.packages[&p1()].revision;
     let delete = Command::DeletePackage { package: p1(), revision };
-    assert!(matches!(log.refused(delete.clone()), Rejected::AwaitsFencing { .. }));
+    assert_matches!(log.refused(delete.clone()), Rejected::AwaitsFencing { .. });
     let remove = Command::RemoveNode { node: node_name(0) };
-    assert!(matches!(log.refused(remove.clone()), Rejected::FenceFirst { .. }));
+    assert_matches!(log.refused(remove.clone()), Rejected::FenceFirst { .. });
     log.say(Command::ConfirmFence { node: node_name(0) });
-    assert!(matches!(log.say(remove), Reply::Node(_)));
+    assert_matches!(log.say(remove), Reply::Node(_));
     assert_eq!(log.say(delete), Reply::Done);
 }
 
@@ -243,10 +245,10 @@ fn a_package_that_waits_is_not_deleted_and_its_node_not_removed() {
 fn fencing_a_live_node_requires_force_and_a_device() {
     let mut log = Log::three();
     let order = |force| Command::OrderFence { node: node_name(0), action: FenceAction::Reboot, force };
-    assert!(matches!(log.refused(order(true)), Rejected::NoFenceDevice { .. }));
-    assert!(matches!(log.refused(begin(&log)), Rejected::Invalid(_)), "nobody asked for it");
+    assert_matches!(log.refused(order(true)), Rejected::NoFenceDevice { .. });
+    assert_matches!(log.refused(begin(&log)), Rejected::Invalid(_), "nobody asked for it");
     log.say(Command::SetFence { node: node_name(0), device: device() });
-    assert!(matches!(log.refused(order(false)), Rejected::FenceLives { .. }));
+    assert_matches!(log.refused(order(false)), Rejected::FenceLives { .. });
     assert_eq!(log.say(order(true)), Reply::Done);
     assert_eq!(log.state.fence_action(log.nodes[0]), Some(FenceAction::Reboot));
     log.say(begin(&log));
@@ -314,7 +316,7 @@ fn an_invalid_device_is_refused_with_all_its_problems() {
     let Rejected::Invalid(why) = log.refused(Command::SetFence { node: node_name(0), device: bad }) else { panic!() };
     assert_eq!(why.lines().count(), 2, "{why}");
     let stranger = Command::SetFence { node: NodeName::new("zz").unwrap(), device: device() };
-    assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
     assert_eq!(log.say(Command::DeleteFence { node: node_name(0) }), Reply::Already);
 }
 
@@ -327,13 +329,13 @@ fn added_devices_are_ordered_by_level_and_outlive_a_change_of_the_first() {
     };
     let mut log = Log::three();
     log.state.level = crate::engine::Level::THIRD;
-    assert!(matches!(log.refused(add(1, "a", "old")), Rejected::NoFenceDevice { .. }));
+    assert_matches!(log.refused(add(1, "a", "old")), Rejected::NoFenceDevice { .. });
     log.say(Command::SetFence { node: node_name(0), device: device() });
     let replies = [add(2, "c", "x"), add(1, "b", "old"), add(1, "b", "new"), add(1, "b", "new")].map(|it| log.say(it));
     assert_eq!(replies, [Reply::Done, Reply::Done, Reply::Done, Reply::Already]);
-    assert!(matches!(log.refused(add(0, "d", "x")), Rejected::Invalid(_)));
+    assert_matches!(log.refused(add(0, "d", "x")), Rejected::Invalid(_));
     let Command::AddFence { node, added } = add(1, "b", "other") else { unreachable!() };
-    assert!(matches!(log.refused(Command::SetFence { node, device: added.device }), Rejected::Invalid(_)));
+    assert_matches!(log.refused(Command::SetFence { node, device: added.device }), Rejected::Invalid(_));
     log.state.fenced.insert(log.nodes[0], log.state.applied);
     log.say(Command::SetFence { node: node_name(0), device: FenceDevice { delay: Millis(1), ..device() } });
     assert!(log.state.fenced.is_empty(), "the success of a replaced device proves nothing");

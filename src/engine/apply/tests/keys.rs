@@ -1,5 +1,7 @@
 //! Key rotation: no keeper sends with a key that another may not accept yet.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::event::TEXT_MAX_BYTES;
 use crate::engine::keys::KeyStep;
@@ -63,12 +65,12 @@ fn a_confirmation_applies_only_to_its_keeper_process_and_key_version() {
     let node = log.nodes[2];
     let changed = log.state.rotation.changed;
     for at in [0, 1].into_iter() {
-        assert!(matches!(confirm(&mut log, at), Reply::Done));
+        assert_matches!(confirm(&mut log, at), Reply::Done);
     }
     let stale = Command::HaveKeys { node, nonce: Nonce(2), at: LogIndex(changed.0 - 1) };
     assert!(log.refused(stale).to_string().contains("outdated confirmation"));
     let stranger = Command::HaveKeys { node: NodeId(999), nonce: Nonce(2), at: changed };
-    assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
     log.say(Command::HaveKeys { node, nonce: Nonce(77), at: changed });
     assert_eq!(log.state.keys_wait_for(), [node].into(), "another life than that of its session");
     confirm(&mut log, 2);
@@ -113,7 +115,7 @@ fn a_removal_during_a_rotation_triggers_another_rotation() {
         }
         for step in [Command::UseKey { id }, Command::DropKeys { keep: id }] {
             for at in [0, 1].into_iter() {
-                assert!(matches!(confirm(&mut log, at), Reply::Done));
+                assert_matches!(confirm(&mut log, at), Reply::Done);
             }
             assert_eq!(log.say(step), Reply::Done);
         }
@@ -152,7 +154,7 @@ fn rotation_waits_for_new_and_restarted_keepers_once_they_have_a_session() {
     let node = log.nodes[1];
     let nonce = Nonce(50);
     let supersedes = Some(log.sessions[1]);
-    assert!(matches!(log.say(Command::VoterUp { voter: node, nonce }), Reply::Incarnation(_)));
+    assert_matches!(log.say(Command::VoterUp { voter: node, nonce }), Reply::Incarnation(_));
     log.say(Command::Register { node, nonce, ttl: Millis(1500), supersedes });
     assert!(log.refused(Command::DropKeys { keep: 2 }).to_string().contains("the keepers of n2 have not confirmed"));
     let at = log.state.rotation.changed;

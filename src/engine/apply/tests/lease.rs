@@ -1,5 +1,7 @@
 //! Voter incarnations, sessions, lease sets and expiries: rules 4, 5, 9, 11, 12, 14 and 15.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::lease::{Fact, Knowledge, Learn};
 
@@ -51,7 +53,7 @@ fn a_lease_time_out_of_bounds_is_refused() {
     let mut log = Log::three();
     for ttl in [Millis(0), Millis(49), Millis(60_001), Millis(u64::MAX)] {
         let command = Command::Register { node: FOUNDER, nonce: Nonce(0), ttl, supersedes: None };
-        assert!(matches!(log.refused(command), Rejected::Invalid(_)));
+        assert_matches!(log.refused(command), Rejected::Invalid(_));
     }
 }
 
@@ -99,14 +101,14 @@ fn an_invalid_takeover_rejects_the_whole_entry() {
     let dead = log.takeover(token, 0);
     assert_eq!(log.refused(log.expire(0, &[1, 2], vec![dead])), Rejected::SessionNotLive { session: log.sessions[0] });
     let old = Takeover { token: Token(1), ..log.takeover(token, 1) };
-    assert!(matches!(log.refused(log.expire(0, &[1, 2], vec![old])), Rejected::TokenMoved { .. }));
+    assert_matches!(log.refused(log.expire(0, &[1, 2], vec![old])), Rejected::TokenMoved { .. });
     let of_another = log.expire(2, &[0, 1], vec![log.takeover(token, 1)]);
     assert_eq!(log.refused(of_another), Rejected::NotOwner { package: p1(), session: log.sessions[2] });
     let twice = vec![log.takeover(token, 1), log.takeover(token, 1)];
-    assert!(matches!(log.refused(log.expire(0, &[1, 2], twice)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(log.expire(0, &[1, 2], twice)), Rejected::Invalid(_));
     log.stop(StopScope::Node(node_name(1)));
     let barred = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
-    assert!(matches!(log.refused(barred), Rejected::NotEligible { .. }));
+    assert_matches!(log.refused(barred), Rejected::NotEligible { .. });
     assert!(log.state.sessions.contains_key(&log.sessions[0]));
 }
 
@@ -133,7 +135,7 @@ fn a_session_ends_once() {
 fn without_a_lease_set_no_agreement_counts() {
     let mut log = Log::three();
     log.state.lease_sets.clear();
-    assert!(matches!(log.refused(log.expire(0, &[0, 1, 2], vec![])), Rejected::Invalid(_)));
+    assert_matches!(log.refused(log.expire(0, &[0, 1, 2], vec![])), Rejected::Invalid(_));
 }
 
 #[test]
@@ -146,7 +148,7 @@ fn there_are_at_most_two_lease_sets_and_the_newest_is_never_retired() {
     let Reply::Set(second) = log.say(add(&pair, Some(log.set))) else { panic!() };
     assert_eq!(log.say(add(&pair, Some(log.set))), Reply::Set(second), "a repeated request finds it");
     assert_eq!(log.refused(add(&BTreeSet::from([FOUNDER]), Some(second))), Rejected::TooManySets);
-    assert!(matches!(log.refused(Command::RetireLeaseSet { set: second }), Rejected::SetMoved { .. }));
+    assert_matches!(log.refused(Command::RetireLeaseSet { set: second }), Rejected::SetMoved { .. });
     let applied = log.apply(Command::RetireLeaseSet { set: log.set });
     assert_eq!((applied.reply, applied.facts), (Reply::Done, vec![Fact::SetRetired { set: log.set }]));
     assert_eq!(log.say(Command::RetireLeaseSet { set: log.set }), Reply::Already);
@@ -156,8 +158,8 @@ fn there_are_at_most_two_lease_sets_and_the_newest_is_never_retired() {
 fn a_lease_set_follows_raft_and_its_members_have_been_up() {
     let mut log = Log::three();
     let add = |log: &Log, members: BTreeSet<NodeId>| Command::AddLeaseSet { members, after: Some(log.set) };
-    assert!(matches!(log.refused(add(&log, BTreeSet::new())), Rejected::Invalid(_)));
-    assert!(matches!(log.refused(add(&log, BTreeSet::from([NodeId(999)]))), Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(add(&log, BTreeSet::new())), Rejected::Invalid(_));
+    assert_matches!(log.refused(add(&log, BTreeSet::from([NodeId(999)]))), Rejected::NoSuchNode { .. });
     log.say(Command::IssueToken { digest: digest(2), expires: WallMillis(10_000_000) });
     let reply = log.say(Command::AddNode { node: new_node(3), token: digest(2), request: Nonce(9) });
     let Reply::Node(fourth) = reply else { panic!("{reply:?}") };
@@ -167,7 +169,7 @@ fn a_lease_set_follows_raft_and_its_members_have_been_up() {
     apply_membership(&mut log.state, index, with.clone());
     assert!(log.refused(add(&log, with.clone())).to_string().contains("has not run since"));
     log.say(Command::VoterUp { voter: fourth, nonce: Nonce(4) });
-    assert!(matches!(log.say(add(&log, with)), Reply::Set(_)));
+    assert_matches!(log.say(add(&log, with)), Reply::Set(_));
 }
 
 #[test]
@@ -202,7 +204,7 @@ fn only_the_first_of_two_concurrent_retimes_applies() {
     let after = log.state.timed(session);
     assert!(after > own);
     // A concurrent request for a shorter ttl is now stale.
-    assert!(matches!(log.say(retime(400, own)), Reply::Rejected(Rejected::Invalid(_))));
+    assert_matches!(log.say(retime(400, own)), Reply::Rejected(Rejected::Invalid(_)));
     assert_eq!(log.say(retime(400, after)), Reply::Done);
-    assert!(matches!(log.say(retime(1, log.state.timed(session))), Reply::Rejected(Rejected::Invalid(_))));
+    assert_matches!(log.say(retime(1, log.state.timed(session))), Reply::Rejected(Rejected::Invalid(_)));
 }

@@ -1,5 +1,7 @@
 //! Nodes' reports on their watchdog, HTTP address and interfaces, and the cluster level.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::event::TEXT_MAX_BYTES;
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
@@ -27,7 +29,7 @@ fn watchdog_reports_are_stored_and_only_changes_are_events() {
     assert!(log.state.watchdogs.is_empty());
     assert_eq!(log.event_kinds(before), ["watchdog", "watchdog", "watchdog"]);
     let stranger = Command::SayWatchdog { node: NodeId(999), watchdog: None };
-    assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
 }
 
 #[test]
@@ -43,7 +45,7 @@ fn a_node_can_report_and_withdraw_its_http_address() {
     assert!(log.state.http.is_empty());
     assert_eq!(log.event_kinds(before), [""; 0]);
     let stranger = Command::SayHttp { node: NodeId(999), address };
-    assert!(matches!(log.refused(stranger), Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Assignments, planned moves, releases, reports: I2, rules 20 and 21.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::state::Eligibility;
 
@@ -22,11 +24,11 @@ fn an_unowned_package_goes_to_a_live_eligible_session_with_a_larger_token() {
     };
     assert!(log.refused(assign(&log, 0, Token(0))).to_string().contains("halted"));
     log.run();
-    assert!(matches!(log.refused(assign(&log, 2, Token(0))), Rejected::NotEligible { .. }));
+    assert_matches!(log.refused(assign(&log, 2, Token(0))), Rejected::NotEligible { .. });
     let first = log.assign(0);
     assert_eq!(log.refused(assign(&log, 1, first)), Rejected::Owned { package: p1() });
     log.release(0, first, ReleaseOutcome::Stopped);
-    assert!(matches!(log.refused(assign(&log, 1, Token(0))), Rejected::TokenMoved { .. }));
+    assert_matches!(log.refused(assign(&log, 1, Token(0))), Rejected::TokenMoved { .. });
     assert!(log.assign(1) > first);
 }
 
@@ -35,11 +37,11 @@ fn only_the_holder_of_the_token_releases() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(0);
-    assert!(matches!(log.release(1, token, ReleaseOutcome::Stopped), Reply::Rejected(Rejected::NotOwner { .. })));
+    assert_matches!(log.release(1, token, ReleaseOutcome::Stopped), Reply::Rejected(Rejected::NotOwner { .. }));
     let other = log.release(0, Token(token.0 + 1), ReleaseOutcome::Stopped);
-    assert!(matches!(other, Reply::Rejected(Rejected::TokenMoved { .. })));
+    assert_matches!(other, Reply::Rejected(Rejected::TokenMoved { .. }));
     assert_eq!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Done);
-    assert!(matches!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Rejected(_)), "an ownership ends once");
+    assert_matches!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Rejected(_), "an ownership ends once");
 }
 
 #[test]
@@ -63,7 +65,7 @@ fn a_move_needs_the_current_token_and_a_live_eligible_target() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(0);
-    assert!(matches!(log.refused(switch(&log, Token(1), 1)), Rejected::TokenMoved { .. }));
+    assert_matches!(log.refused(switch(&log, Token(1), 1)), Rejected::TokenMoved { .. });
     assert!(log.refused(switch(&log, token, 2)).to_string().contains("not in the package's node list"));
     log.say(log.expire(1, &[0, 2], vec![]));
     assert!(log.refused(switch(&log, token, 1)).to_string().contains("keeper is not up"));
@@ -115,7 +117,7 @@ fn the_operators_stop_outlasts_a_failure() {
     log.stop(StopScope::Owner);
     log.release(0, token, failed());
     let now = &log.state.packages[&p1()].eligibility[&node_name(0)];
-    assert!(matches!(now, Eligibility::Withdrawn { .. }), "{now:?}");
+    assert_matches!(now, Eligibility::Withdrawn { .. });
 }
 
 #[test]
@@ -123,7 +125,7 @@ fn only_the_current_owner_reports_and_a_phase_is_dated_from_its_first_report() {
     let mut log = Log::three();
     log.run();
     let token = log.assign(0);
-    assert!(matches!(log.report(Token(1), Phase::Running), Reply::Rejected(Rejected::TokenMoved { .. })));
+    assert_matches!(log.report(Token(1), Phase::Running), Reply::Rejected(Rejected::TokenMoved { .. }));
     let before = log.state.applied;
     log.report(token, Phase::Running);
     let since = log.state.packages[&p1()].report.as_ref().unwrap().since;

@@ -1,5 +1,7 @@
 //! Definitions, run, stop, delete.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::state::{Desired, Eligibility};
 
@@ -23,7 +25,7 @@ fn a_definition_is_new_or_replaces_the_revision_it_names() {
     assert_eq!(entry.eligibility[&node_name(0)], Eligibility::Eligible);
     assert_eq!(entry.eligibility[&node_name(2)], Eligibility::NotRun);
     let unknown = define(package("p2", "10.0.0.102", &[0]), Some(second));
-    assert!(matches!(log.refused(unknown), Rejected::RevisionMoved { .. }));
+    assert_matches!(log.refused(unknown), Rejected::RevisionMoved { .. });
 }
 
 #[test]
@@ -57,15 +59,15 @@ fn all_problems_of_a_definition_are_reported_together() {
 fn definitions_that_make_no_sense_are_refused() {
     let mut log = Log::three();
     let mut no_nodes = package("p2", "10.0.0.102", &[]);
-    assert!(matches!(log.refused(define(no_nodes.clone(), None)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(define(no_nodes.clone(), None)), Rejected::Invalid(_));
     no_nodes.nodes = vec![node_name(0), node_name(0)];
-    assert!(matches!(log.refused(define(no_nodes, None)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(define(no_nodes, None)), Rejected::Invalid(_));
     let mut empty = package("p2", "10.0.0.102", &[0]);
     empty.resources.clear();
-    assert!(matches!(log.refused(define(empty, None)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(define(empty, None)), Rejected::Invalid(_));
     let mut twice = package("p2", "10.0.0.102", &[0]);
     twice.resources[1].name = twice.resources[0].name.clone();
-    assert!(matches!(log.refused(define(twice, None)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(define(twice, None)), Rejected::Invalid(_));
 }
 
 #[test]
@@ -107,12 +109,12 @@ fn a_package_is_deleted_when_halted_and_unowned() {
     let revision = log.state.packages[&p1()].revision;
     let delete = |revision| Command::DeletePackage { package: p1(), revision };
     log.run();
-    assert!(matches!(log.refused(delete(revision)), Rejected::NotHalted { .. }));
+    assert_matches!(log.refused(delete(revision)), Rejected::NotHalted { .. });
     let token = log.assign(0);
     log.stop(StopScope::Everywhere);
     assert_eq!(log.refused(delete(revision)), Rejected::Owned { package: p1() });
     log.release(0, token, ReleaseOutcome::Stopped);
-    assert!(matches!(log.refused(delete(LogIndex(1))), Rejected::RevisionMoved { .. }));
+    assert_matches!(log.refused(delete(LogIndex(1))), Rejected::RevisionMoved { .. });
     assert_eq!(log.say(delete(revision)), Reply::Done);
     assert_eq!(log.refused(delete(revision)), Rejected::NoSuchPackage { package: p1() });
 }
@@ -127,7 +129,7 @@ fn run_makes_every_listed_node_eligible_or_only_the_one_named() {
     assert_eq!(of(&log, 0), Eligibility::Eligible);
     assert_eq!(log.say(Command::RunPackage { package: p1(), node: None }), Reply::Already);
     let unlisted = Command::RunPackage { package: p1(), node: Some(node_name(2)) };
-    assert!(matches!(log.refused(unlisted), Rejected::NodeNotListed { .. }));
+    assert_matches!(log.refused(unlisted), Rejected::NodeNotListed { .. });
 }
 
 #[test]
@@ -140,7 +142,7 @@ fn stop_withdraws_the_owner_and_keeps_the_desired_state() {
     assert_eq!(log.stop(StopScope::Owner), Reply::Done);
     let entry = &log.state.packages[&p1()];
     assert_eq!(entry.desired, Desired::Running);
-    assert!(matches!(&entry.eligibility[&node_name(0)], Eligibility::Withdrawn { by, .. } if by == "root@n1"));
+    assert_matches!(&entry.eligibility[&node_name(0)], Eligibility::Withdrawn { by, .. } if by == "root@n1");
     assert!(entry.owner.is_some(), "only its release ends an ownership");
     assert_eq!(log.stop(StopScope::Node(node_name(0))), Reply::Already);
     log.run();

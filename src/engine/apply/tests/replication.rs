@@ -35,7 +35,7 @@ impl Log {
     }
 
     pub(super) fn change(&self, change: Change) -> Command {
-        let revision = self.state.replication.get(&p1()).map(|stored| stored.revision).unwrap_or_default();
+        let revision = self.state.replication.get(&p1()).map_or_default(|stored| stored.revision);
         Command::ChangeReplication { package: p1(), revision, change }
     }
 

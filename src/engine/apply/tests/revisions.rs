@@ -1,5 +1,7 @@
 //! The earlier definitions of packages.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::codec::encode;
 use crate::engine::revisions::{REVISIONS_MAX, REVISIONS_MAX_BYTES};
@@ -8,7 +10,7 @@ fn update(log: &mut Log, name: &str, description: String) {
     let address = format!("10.0.1.{}", &name[1..]);
     let definition = Package { description, ..package(name, &address, &[0, 1]) };
     let replaces = log.state.packages.get(&definition.name).map(|entry| entry.revision);
-    assert!(matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_)));
+    assert_matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_));
 }
 
 fn kept(log: &Log) -> Vec<String> {

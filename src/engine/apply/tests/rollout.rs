@@ -1,5 +1,7 @@
 //! Rollouts that are interrupted, skip a node or are undone.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::rollout::{Target, definition};
 
@@ -36,7 +38,7 @@ fn a_failure_restores_the_definition_and_the_eligibility_of_removed_nodes() {
     let runs = |log: &Log| definition(&log.state, &log.state.packages[&p1()], Target::Owner).clone();
     log.say(define(&log, new.clone()));
     assert_eq!(runs(&log), before.definition);
-    assert!(matches!(log.refused(define(&log, before.definition.clone())), Rejected::RolloutInProgress { .. }));
+    assert_matches!(log.refused(define(&log, before.definition.clone())), Rejected::RolloutInProgress { .. });
     let stopped = advance(&log, None);
     log.say(stopped.clone());
     log.refused(stopped);

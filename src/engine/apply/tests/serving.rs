@@ -1,5 +1,7 @@
 //! Whether a package serves, and what is remembered of its failures.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::event::{ResourceStep, StepEnd};
 use crate::engine::everywhere::{LocalHealth, LocalReport};
@@ -42,7 +44,7 @@ fn service(log: &Log) -> Service {
 #[track_caller]
 fn assert_not_serving(log: &Log, text: &str) {
     let service = service(log);
-    assert!(matches!(&service, Service::NotServing { cause } if cause.contains(text)), "{service:?}");
+    assert_matches!(&service, Service::NotServing { cause } if cause.contains(text));
 }
 
 #[test]
@@ -74,7 +76,7 @@ fn a_start_is_planned_unless_it_follows_a_failure() {
     log.release(1, token, ReleaseOutcome::Stopped);
     log.run();
     log.assign(0);
-    assert!(matches!(service(&log), Service::InTransition { .. }), "{:?}", service(&log));
+    assert_matches!(service(&log), Service::InTransition { .. });
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! After force-standalone, no command assigns a package until all other nodes are confirmed off.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::check;
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, TIMEOUT_DEFAULT};
@@ -79,10 +81,10 @@ fn no_package_is_assigned_until_all_other_nodes_are_confirmed_off() {
     assert_eq!(log.say(confirm(1)), Reply::Done);
     let why = why_not(&mut log);
     assert!(why.contains("on n3:") && why.contains("--unlisted"), "{why}");
-    assert!(matches!(log.refused(confirm(1)), Rejected::NobodyWaits { .. } | Rejected::NoSuchNode { .. }));
+    assert_matches!(log.refused(confirm(1)), Rejected::NobodyWaits { .. } | Rejected::NoSuchNode { .. });
     assert_eq!(log.say(confirm(2)), Reply::Done);
     assert!(why_not(&mut log).contains("--unlisted"));
-    assert!(matches!(log.refused(Command::SayWhole), Rejected::FormersLeft { .. }));
+    assert_matches!(log.refused(Command::SayWhole), Rejected::FormersLeft { .. });
     assert_eq!(log.say(Command::ConfirmUnlisted), Reply::Done);
     assert_eq!(log.say(Command::ConfirmUnlisted), Reply::Already);
     let Reply::Token(token) = log.say(assign(&log)) else { panic!("not given") };
@@ -103,7 +105,7 @@ fn run_and_move_cannot_bypass_the_confirmations() {
     log.register(1, None);
     assert!(why_not(&mut log).contains("n3"));
     let moved = Command::MovePackage { package: p1(), token: Token(1), to: id, why: "".into() };
-    assert!(matches!(log.refused(moved), Rejected::TokenMoved { .. }));
+    assert_matches!(log.refused(moved), Rejected::TokenMoved { .. });
     assert_eq!(log.owner(), None);
 }
 
@@ -112,7 +114,7 @@ fn a_former_member_cannot_rejoin_until_it_is_confirmed_off() {
     let mut log = one_of_three();
     log.say(Command::IssueToken { digest: digest(3), expires: WallMillis(u64::MAX) });
     let join = || Command::AddNode { node: new_node(1), token: digest(3), request: Nonce(9) };
-    assert!(matches!(log.refused(join()), Rejected::FormerNode { .. }));
+    assert_matches!(log.refused(join()), Rejected::FormerNode { .. });
     log.say(confirm(1));
     let Reply::Node(id) = log.say(join()) else { panic!("not taken in") };
     assert!(id.0 > 1 << 32, "no id of the old cluster's is given again");
@@ -123,7 +125,7 @@ fn a_fence_agent_proves_that_a_former_member_is_off_and_a_restart_proves_nothing
     let mut log = one_of_three();
     let id = log.nodes[1];
     let order = |action| Command::OrderFence { node: node_name(1), action, force: false };
-    assert!(matches!(log.refused(order(FenceAction::Reboot)), Rejected::Invalid(_)));
+    assert_matches!(log.refused(order(FenceAction::Reboot)), Rejected::Invalid(_));
     assert_eq!(log.say(order(FenceAction::Off)), Reply::Done);
     let why = String::new();
     let begun = log.next();

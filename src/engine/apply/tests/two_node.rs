@@ -1,5 +1,7 @@
 //! Two-node mode: its preconditions and end, departures, and the takeover.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::apply::{PeerOff, take_over};
 use crate::engine::fence::{FenceAction, FenceDevice, LeveledDevice, TIMEOUT_DEFAULT};
@@ -27,7 +29,7 @@ impl Log {
     fn pair() -> Self {
         let mut log = Self::three();
         log.say(Command::RaiseLevel { to: Level::FOURTH });
-        assert!(matches!(log.refused(ON), Rejected::TwoNode { .. }));
+        assert_matches!(log.refused(ON), Rejected::TwoNode { .. });
         log.remove_last_node();
         assert_eq!((log.say(ON), log.say(ON)), (Reply::Done, Reply::Already));
         log
@@ -79,7 +81,7 @@ fn after_a_takeover_one_agreement_expires_the_peer() {
     log.run();
     let token = log.assign(0);
     let expiry = log.expire(0, &[1], vec![log.takeover(token, 1)]);
-    assert!(matches!(log.refused(expiry.clone()), Rejected::NoMajority { .. }));
+    assert_matches!(log.refused(expiry.clone()), Rejected::NoMajority { .. });
     let me = log.nodes[1];
     let peer = log.nodes[0];
     take_over(

@@ -1,5 +1,7 @@
 //! Tests of the voter, rule by rule.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::lease::knowledge::Fact;
 use crate::engine::{SetId, VoterTime};
@@ -263,7 +265,7 @@ fn a_session_newer_than_the_known_log_is_acked_but_not_agreed_to_expire() {
     let mut v = Voter::ready();
     let newer = SessionId(20);
     let out = v.hear(10, Message::Renew { session: newer, seq: 1, ttl: TTL, life: NONCE });
-    assert!(matches!(&out[..], [Notice::Send { message: Message::Ack { promised: true, .. }, .. }]), "{out:?}");
+    assert_matches!(&out[..], [Notice::Send { message: Message::Ack { promised: true, .. }, .. }], "{out:?}");
     let out = v.hear(9000, Message::Ask { session: newer, ttl: TTL });
     assert_eq!(out, []);
     v.learn(20, Fact::Registered { session: newer, node: HOST, nonce: Nonce(12), ttl: TTL });
@@ -339,6 +341,6 @@ fn the_session_table_is_bounded() {
     assert_eq!(out, [Notice::Send { to: HOST, message: Message::Refuse { session, seq: 1, why } }]);
     let later = 10 + TTL_MAX.0;
     let out = v.hear(later, Message::Renew { session, seq: 2, ttl: TTL, life: NONCE });
-    assert!(matches!(&out[..], [Notice::Send { message: Message::Ack { promised: true, .. }, .. }]), "{out:?}");
+    assert_matches!(&out[..], [Notice::Send { message: Message::Ack { promised: true, .. }, .. }], "{out:?}");
     assert_eq!(v.it.lines.len(), 2, "unknown sessions make room once every promise to them has run out");
 }

@@ -295,7 +295,7 @@ impl Supervisor {
             let slots = work.slots.iter().filter(|slot| slot.is_up());
             slots.map(|slot| (slot.resource.name.clone(), work.token)).collect()
         };
-        self.work.as_ref().map(up).unwrap_or_default()
+        self.work.as_ref().map_or_default(up)
     }
 
     /// The next action, if one is due and can begin. Call it until it returns `None`.

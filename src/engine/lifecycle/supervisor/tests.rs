@@ -147,7 +147,7 @@ impl Bench {
 
     /// The note of the newest report.
     fn last_note(&mut self) -> String {
-        self.supervisor.reports().pop().map(|r| r.note).unwrap_or_default()
+        self.supervisor.reports().pop().map_or_default(|r| r.note)
     }
 
     /// Restarts the program that has just exited, and returns the backoff.

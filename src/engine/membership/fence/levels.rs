@@ -107,6 +107,8 @@ pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: V
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::fence::FenceAction;
 
@@ -124,7 +126,7 @@ mod tests {
         let status = |codes: [i32; 3]| combine(&devices(&[1, 2, 2]), FenceVerb::Status, codes.map(ran).to_vec());
         assert_eq!([[0, 0, 0], [0, 2, 2], [2, 0, 0]].map(status), [0, 2, 2].map(ran));
         assert_eq!(status([0, 2, 0]), FenceSaid::Ran { code: 0, output: "device 2 is off".to_owned() });
-        assert!(matches!(status([1, 2, 2]), FenceSaid::Ran { code: CODE_OFF, .. }));
+        assert_matches!(status([1, 2, 2]), FenceSaid::Ran { code: CODE_OFF, .. });
         assert_eq!(status([0, 2, 1]), FenceSaid::Failed { why: "device 3: 'status' exited with code 1".to_owned() });
     }
 

@@ -55,7 +55,7 @@ fn render(events: &[&str]) -> Vec<String> {
             incident.outcome.word()
         ));
         for phase in incident.phases {
-            let of = phase.resource.map(|name| format!("{name} ")).unwrap_or_default();
+            let of = phase.resource.map_or_default(|name| format!("{name} "));
             lines.push(format!("  {of}{} {}+{}", phase.what.word(), phase.began.0, phase.took.0));
         }
     }

@@ -183,7 +183,7 @@ fn waiting_for_an_owner(state: &State, entry: &PackageEntry) -> Condition {
         let reason = "waiting for an eligible node to come up".to_owned();
         return Condition { word: StateWord::Starting, since, reason };
     }
-    let reason = entry.unowned.as_ref().map(|cause| cause.why.clone()).unwrap_or_default();
+    let reason = entry.unowned.as_ref().map_or_default(|cause| cause.why.clone());
     Condition { word: StateWord::FailingOver, since, reason }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn node_view(state: &State, entry: &PackageEntry, name: &NodeName) ->
         why,
         since,
         failures,
-        resources: id.map(|id| every_node_resources(state, entry, id)).unwrap_or_default(),
+        resources: id.map_or_default(|id| every_node_resources(state, entry, id)),
     }
 }
 

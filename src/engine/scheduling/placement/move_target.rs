@@ -221,6 +221,8 @@ impl fmt::Display for NoTarget {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::engine::command::Entry;
     use crate::engine::placement::Ruled;
@@ -266,7 +268,7 @@ mod tests {
     fn a_move_without_a_target_goes_to_the_best_other_node() {
         let choice = move_p1(&two_packages(Level::FIFTH, 8), false).unwrap();
         assert_eq!((choice.from, choice.to), (name("n1"), name("n2")));
-        assert!(matches!(choice.command, Command::MovePackage { to: NodeId(2), .. }));
+        assert_matches!(choice.command, Command::MovePackage { to: NodeId(2), .. });
     }
 
     #[test]
@@ -286,7 +288,7 @@ mod tests {
 
     #[test]
     fn nothing_is_displaced_below_level_5() {
-        assert!(matches!(move_p1(&two_packages(Level::FOURTH, 4), true), Err(Refusal::NoTarget(_))));
+        assert_matches!(move_p1(&two_packages(Level::FOURTH, 4), true), Err(Refusal::NoTarget(_)));
     }
 
     #[test]

@@ -43,7 +43,7 @@ fn waits(state: &State, seen: &Observations) -> Option<Waits> {
     let names = |of: &BTreeSet<NodeId>| of.iter().map(|id| state.name_of(*id)).join(", ");
     let (step, why) = match lease_sets(state) {
         Sets::Two { old, .. } if seen.retirable != Some(old) => {
-            let keepers = state.lease_sets.get(&old).map(names).unwrap_or_default();
+            let keepers = state.lease_sets.get(&old).map_or_default(names);
             let why = format!(
                 "waiting until a majority of the previous lease voters ({keepers}) has learned of the change of \
                  voters and earlier leases have expired; check that their keepers are running and that UDP is open \

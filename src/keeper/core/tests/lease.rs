@@ -1,5 +1,7 @@
 //! The keeper's own session, and its role as a voter.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::state::DatagramKey;
 
@@ -157,7 +159,7 @@ fn a_voter_agrees_to_an_expiry_only_after_its_promise() {
     b.learn(Fact::Registered { session, node: NodeId(2), nonce: Nonce(5), ttl: TTL });
     b.run(3000);
     b.input(Input::Datagram { from: NodeId(2), message: Message::Renew { session, seq: 4, ttl: TTL, life: NONCE } });
-    assert!(matches!(b.sent_to(2)[..], [Message::Ack { promised: true, .. }]));
+    assert_matches!(b.sent_to(2)[..], [Message::Ack { promised: true, .. }]);
     b.told();
     b.run(400);
     assert!(b.told().iter().any(|f| matches!(f, FromKeeper::Silent { session: s, .. } if *s == session)));
@@ -181,7 +183,7 @@ fn a_new_agent_learns_of_unresponsive_sessions() {
     b.told();
     b.frame(ToKeeper::Hello { version: VERSION, program: "test".to_owned() });
     let told = b.told();
-    assert!(matches!(&told[..], [FromKeeper::Welcome(_), FromKeeper::Silent { session: s, .. }, ..] if *s == session));
+    assert_matches!(&told[..], [FromKeeper::Welcome(_), FromKeeper::Silent { session: s, .. }, ..] if *s == session);
 }
 
 #[test]

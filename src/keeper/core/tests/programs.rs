@@ -1,5 +1,7 @@
 //! The lifecycle of programs and addresses, including agent restarts.
 
+use std::assert_matches;
+
 use super::*;
 use crate::keeper_protocol::{Running, RunningKind};
 
@@ -65,8 +67,9 @@ fn an_exit_is_reported_only_when_the_whole_namespace_is_gone() {
     b.program(&p, ProgramEvent::Exited { exit: Exit::Code(3), left_others: false });
     assert_eq!(b.done(), ["kill program"], "leftovers of it end with it");
     assert_eq!(ends(&mut b), [""; 0]);
-    assert!(
-        matches!(b.start(&p), Some(OperationOutcome::Failed { .. })),
+    assert_matches!(
+        b.start(&p),
+        Some(OperationOutcome::Failed { .. }),
         "a restart never shares a namespace with leftovers"
     );
     b.gone(&p);
@@ -132,7 +135,7 @@ fn a_stop_during_the_start_kills_and_answers_both() {
             _ => None,
         })
     };
-    assert!(matches!(outcome(start), Some(OperationOutcome::Failed { .. })));
+    assert_matches!(outcome(start), Some(OperationOutcome::Failed { .. }));
     assert_eq!(outcome(stop), Some(OperationOutcome::Ok));
 }
 

@@ -1,5 +1,7 @@
 //! Going out of service, graceful shutdown and handshake errors.
 
+use std::assert_matches;
+
 use super::*;
 
 /// Starts a package with an address and then a program.
@@ -123,7 +125,7 @@ fn an_invalid_handshake_disconnects_the_agent() {
     assert_eq!(b.done(), ["disconnect"]);
     b.input(Input::AgentConnected);
     b.frame(ToKeeper::Hello { version: VERSION + 1, program: "new".to_owned() });
-    assert!(matches!(&b.told()[..], [FromKeeper::Welcome(w), ..] if w.version == VERSION), "a newer agent adapts");
+    assert_matches!(&b.told()[..], [FromKeeper::Welcome(w), ..] if w.version == VERSION, "a newer agent adapts");
 }
 
 /// The agent fails to remove an address and then disconnects.

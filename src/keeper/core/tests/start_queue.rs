@@ -1,5 +1,7 @@
 //! Concurrent starts are queued, and the queue delays no other work.
 
+use std::assert_matches;
+
 use super::*;
 use crate::keeper::core::limits::{ENDED_PER_MS, START_HOLDS_PLACE, STARTS_MAX};
 
@@ -74,7 +76,7 @@ fn a_cancelled_queued_start_never_runs_or_blocks_the_release() {
         let of = told.iter().find(|f| matches!(f, FromKeeper::Done { id: done, .. } if *done == id));
         of.map(|f| if let FromKeeper::Done { outcome, .. } = f { outcome.clone() } else { unreachable!() })
     };
-    assert!(matches!(outcome(*ids.last().unwrap()), Some(OperationOutcome::Failed { .. })));
+    assert_matches!(outcome(*ids.last().unwrap()), Some(OperationOutcome::Failed { .. }));
     assert_eq!(outcome(stopped), Some(OperationOutcome::Ok));
     assert_eq!(b.ask(Op::Release { package: waits.package.clone(), token: Token(9) }), Some(OperationOutcome::Ok));
     for place in &places[..STARTS_MAX] {

@@ -1,5 +1,7 @@
 //! A running keeper pets the watchdog, unless a resource outlives the lease.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::state;
 
@@ -78,7 +80,7 @@ fn an_address_that_outlives_the_lease_starves_the_watchdog() {
     b.address(&i, AddressEvent::Stuck { why: "no".to_owned() });
     b.done();
     b.run(limits::WATCHDOG_GRACE.as_millis() as u64 + 10_000);
-    assert!(matches!(view(&mut b), Some(state::Watchdog::Starved { .. })));
+    assert_matches!(view(&mut b), Some(state::Watchdog::Starved { .. }));
     assert!(count(&mut b, PET) <= 2);
 }
 

@@ -151,7 +151,7 @@ impl<'d> Parameter<'d> {
 }
 
 fn is_integer(text: &str) -> bool {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
 }
 

@@ -126,7 +126,7 @@ impl<'a> Subscriber<'a> {
         until("the subscriber has the primary's rows", || {
             self.recreate_if_lost()?;
             let (expected, found) = (site.query(&digest)?, site.query_at(ADDRESS, &once_copied)?);
-            (found == expected).then_some(()).ok_or_else(|| format!("count and sum are {found}, not {expected}"))
+            (found == expected).ok_or_else(|| format!("count and sum are {found}, not {expected}"))
         });
         let timeline = site.execute("SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)");
         self.survivals += usize::from(self.timeline.as_ref().is_some_and(|earlier| *earlier != timeline));

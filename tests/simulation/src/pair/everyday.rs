@@ -29,7 +29,7 @@ impl<'a> Pair<'a> {
 
     fn all_have_power(&self, event: &str) -> Result<(), String> {
         let is_whole = self.members().iter().all(|machine| machine.has_power());
-        is_whole.then_some(()).ok_or_else(|| format!("a node was powered off, although {event}"))
+        is_whole.ok_or_else(|| format!("a node was powered off, although {event}"))
     }
 
     pub(super) async fn owner_alone(&mut self, setting: Setting<'a>) -> Result<(), String> {
