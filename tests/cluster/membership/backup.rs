@@ -45,6 +45,11 @@ fn a_backup_of_0_6_0_is_restored_completely() {
     backup_is_restored_completely("0.6.0");
 }
 
+#[lab(basic)]
+fn a_backup_of_0_7_0_is_restored_completely() {
+    backup_is_restored_completely("0.7.0");
+}
+
 fn backup_is_restored_completely(release: &str) {
     let Some(bench) = Bench::founded(&NODES[..1]) else { return };
     let file = released_file(release, "cluster.backup").display().to_string();

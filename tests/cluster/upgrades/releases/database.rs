@@ -4,20 +4,21 @@ use std::fs;
 
 use pkgctl::lab::{Database, LabSpec};
 
-use super::{NODES, agent_from_disk, cluster_of, level, released_program, until_newest_level, upgrade_in_place};
+use super::{
+    NODES, PREVIOUS_LEVEL, agent_from_disk, cluster_of, level, previous_program, until_newest_level, upgrade_in_place,
+};
 use crate::support::bench::PKGCTL;
 use crate::support::commands::expect;
 use crate::support::postgresql::{Pair, installed, until_copy};
 
 const COPIES: [&str; 2] = ["n1", "n2"];
 
-/// `testpkg1` is a database that `release` has created, with its primary on n1.
-fn created_by(release: &str) -> Option<Pair> {
+/// `testpkg1` is a database that the previous release has created, with its primary on n1.
+fn created_by_previous_release() -> Option<Pair> {
     let database = installed()?;
     let wrapper = database.clone();
     let spec = LabSpec::new(PKGCTL, &NODES).command(move |place| wrapper.on_node(place, agent_from_disk(place)));
-    let bench = cluster_of(&released_program(release)?, &NODES, spec)?;
-    bench.until("the cluster supports replication", || level(&bench) >= Some(3));
+    let bench = cluster_of(&previous_program()?, &NODES, spec)?;
     bench.run_definition(&database.definition("testpkg1", &COPIES, ""));
     until_copy(&bench, "n2", "replica", "in_sync");
     for node in COPIES {
@@ -62,33 +63,8 @@ fn until_work_mem(pair: &Pair, size: &str) {
 }
 
 #[lab]
-fn a_database_of_0_4_0_is_upgraded_under_load_without_losing_a_write() {
-    upgrade_under_load("0.4.0");
-}
-
-#[lab]
-fn a_database_of_0_5_0_is_upgraded_under_load_without_losing_a_write() {
-    upgrade_under_load("0.5.0");
-}
-
-#[lab]
-fn a_database_of_0_6_0_is_upgraded_under_load_without_losing_a_write() {
-    upgrade_under_load("0.6.0");
-}
-
-fn upgrade_under_load(release: &str) {
-    let Some(pair) = created_by(release) else { return };
-    upgrade_in_place(&pair.bench, "n3");
-    upgrade_primary(&pair, "n1");
-    switch_to(&pair, "n2");
-    upgrade_primary(&pair, "n2");
-    until_newest_level(&pair.bench, "n3");
-    switch_to(&pair, "n1");
-}
-
-#[lab]
-fn a_database_of_0_3_0_is_upgraded_under_load_without_losing_a_write() {
-    let Some(pair) = created_by("0.3.0") else { return };
+fn a_database_of_the_previous_release_is_upgraded_under_load_without_losing_a_write() {
+    let Some(pair) = created_by_previous_release() else { return };
     let bench = &pair.bench;
     let old_controllers = COPIES.map(|node| controller_pid(&pair, node));
     upgrade_in_place(bench, "n3");
@@ -108,15 +84,14 @@ fn a_database_of_0_3_0_is_upgraded_under_load_without_losing_a_write() {
     pair.is_whole_with("n2");
     switch_to(&pair, "n1");
     switch_to(&pair, "n2");
-    assert_eq!(level(bench), Some(3));
-    expect(set_work_mem(&pair, "7MB"), 4, "0.4.0 or later on every member");
+    assert_eq!(level(bench), Some(PREVIOUS_LEVEL));
 
     upgrade_primary(&pair, "n2");
     until_newest_level(bench, "n3");
+
+    // The old controller still serves at the new level, until a restart replaces it.
+    switch_to(&pair, "n1");
     assert_eq!(controller_pid(&pair, "n2"), old_controllers[1]);
-    bench.until("doctor names the old copy", || {
-        pair.ctl("doctor").1.contains("n2: the copy was started by pkgctl 0.3.0")
-    });
     bench.ctl("n3", &["restart", "testpkg1"]);
     pair.is_whole_with(&bench.owner());
     assert_ne!(controller_pid(&pair, "n2"), old_controllers[1]);

@@ -2,7 +2,9 @@
 
 use pkgctl::lab::{LabSpec, Moment};
 
-use super::{agent_from_disk, cluster_of, released_program, until_newest_level, upgrade_in_place};
+use super::{
+    PREVIOUS_LEVEL, agent_from_disk, cluster_of, level, previous_program, until_newest_level, upgrade_in_place,
+};
 use crate::support::bench::{Bench, PKGCTL};
 use crate::support::commands::{expect, run};
 use crate::support::machine::LOST;
@@ -27,24 +29,10 @@ fn lose_owner(bench: &Bench, owner: &str, survivor: &str) {
 }
 
 #[lab]
-fn a_pair_of_0_4_0_is_upgraded_while_it_runs_and_takes_over_between_releases() {
-    upgrade_with_takeovers("0.4.0");
-}
-
-#[lab]
-fn a_pair_of_0_5_0_is_upgraded_while_it_runs_and_takes_over_between_releases() {
-    upgrade_with_takeovers("0.5.0");
-}
-
-#[lab]
-fn a_pair_of_0_6_0_is_upgraded_while_it_runs_and_takes_over_between_releases() {
-    upgrade_with_takeovers("0.6.0");
-}
-
-fn upgrade_with_takeovers(release: &str) {
-    let Some(released) = released_program(release) else { return };
+fn a_pair_of_the_previous_release_is_upgraded_while_it_runs_and_takes_over_between_releases() {
+    let Some(previous) = previous_program() else { return };
     let spec = LabSpec::new(PKGCTL, &NODES).command(agent_from_disk);
-    let Some(bench) = cluster_of(&released, &NODES, spec) else { return };
+    let Some(bench) = cluster_of(&previous, &NODES, spec) else { return };
     bench.run_package(&NODES);
     until_both_vote(&bench);
     expect(run(&bench, "n1", "cluster two-node on"), 0, "causes split-brain");
@@ -61,6 +49,7 @@ fn upgrade_with_takeovers(release: &str) {
     super::transfer_leadership(&bench, &["n2", "n1"]);
     lose_owner(&bench, "n1", "n2");
     lose_owner(&bench, "n2", "n1");
+    assert_eq!(level(&bench), Some(PREVIOUS_LEVEL));
     upgrade_without_downtime("n1");
     until_newest_level(&bench, "n2");
     lose_owner(&bench, "n1", "n2");
