@@ -6,5 +6,6 @@ mod flat;
 mod power;
 #[cfg(feature = "redb")]
 mod released_redb;
+mod replay;
 mod runtime;
 mod testbed;
