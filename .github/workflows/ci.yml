@@ -7,7 +7,7 @@ on:
     tags: ["v*"]
   pull_request:
   schedule:
-    # Advisories and new versions of dependencies appear without a commit.
+    # Advisories appear without a commit.
     - cron: "17 4 * * 1"
   workflow_dispatch:
 
@@ -30,15 +30,6 @@ jobs:
       # The cluster tests run in user namespaces, which Ubuntu denies to ordinary users.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/hosted
-
-  library:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: tests/library/run
 
   audit:
     runs-on: ubuntu-24.04

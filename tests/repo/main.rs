@@ -5,7 +5,6 @@ mod benchmarks;
 mod docs;
 mod examples;
 mod pages;
-mod public_api;
 mod scripts;
 mod templates;
 mod tidy;

@@ -100,7 +100,6 @@ const FILES: &[(&str, &[u8])] = files![
     "docs/internals/measurements.md",
     "docs/internals/networking.md",
     "docs/internals/replication.md",
-    "docs/internals/rust-api.md",
     "docs/internals/storage.md",
     "docs/internals/testing.md",
     "docs/internals/two-nodes.md",
