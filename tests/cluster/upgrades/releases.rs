@@ -9,7 +9,6 @@ use std::process::Command;
 
 use pkgctl::engine::Level;
 use pkgctl::lab::{LabNode, LabSpec};
-use serde_json::Value;
 
 use super::json_of;
 use crate::support::bench::{Bench, PKGCTL, lab_of};
@@ -99,11 +98,13 @@ fn transfer_leadership(bench: &Bench, nodes: &[&str]) {
     }
 }
 
-/// Whether `node` reports a finding of this kind whose cause names `member`.
-fn reports(bench: &Bench, node: &str, kind: &str, member: &str) -> bool {
+/// Whether `node` reports that `member` runs the previous release. The finding has no field for either.
+fn reports_as_old(bench: &Bench, node: &str, member: &str) -> bool {
     let status = json_of(&bench.ctl(node, &["status", "--json"]));
-    let names_member = |finding: &Value| finding["cause"].as_str().unwrap().contains(member);
-    status["findings"].as_array().unwrap().iter().any(|finding| finding["kind"] == kind && names_member(finding))
+    status["findings"].as_array().unwrap().iter().any(|finding| {
+        let cause = finding["cause"].as_str().unwrap();
+        finding["kind"] == "cluster_change" && cause.contains(member) && cause.contains(PREVIOUS_RELEASE)
+    })
 }
 
 #[lab]
@@ -120,7 +121,7 @@ fn a_cluster_of_the_previous_release_is_upgraded_node_by_node_while_its_package_
     for node in ["n3", "n1"] {
         upgrade_in_place(&bench, node);
         // The leader runs the old release, so the upgraded node has to learn the versions by itself.
-        bench.until("the upgraded node reports an old member", || reports(&bench, node, "cluster_change", "n2"));
+        bench.until("the upgraded node reports an old member", || reports_as_old(&bench, node, "n2"));
         // Whichever release leads, the old members can read every entry.
         transfer_leadership(&bench, &["n1", "n3", "n2"]);
         assert_eq!(level(&bench), Some(PREVIOUS_LEVEL));
@@ -141,14 +142,13 @@ fn a_cluster_of_the_previous_release_is_upgraded_node_by_node_while_its_package_
 
 /// Downgrades n3 after the level has risen.
 fn downgrade_is_reported_and_harmless(bench: &Bench, previous: &Path) {
+    assert!(!reports_as_old(bench, "n1", "n3"));
     let before = (bench.token(), bench.program_pid());
     let watch = bench.watch();
     place(&own_program(bench.lab.place("n3")), previous);
     bench.terminate_role("n3", "agent");
-    // The old agent either reports its version, or exits when it reads the new level in its log.
-    bench.until("the others report the downgraded member", || {
-        ["cluster_change", "voters_down"].iter().any(|kind| reports(bench, "n1", kind, "n3"))
-    });
+    // A report that n3 is down would prove nothing, because the restart alone can cause one.
+    bench.until("the others report the downgraded member", || reports_as_old(bench, "n1", "n3"));
     bench.ctl("n1", &["kv", "set", "after", "the downgrade"]);
     assert_eq!(bench.ctl("n2", &["kv", "get", "after"]).trim(), "the downgrade");
     bench.still_answering(&watch, 100);
