@@ -16,16 +16,14 @@ permissions:
 
 env:
   CARGO_INCREMENTAL: "0"
-  # The rust-version of Cargo.toml. Each release of Clippy adds lints.
-  RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/checkout@v7
+      - run: .ci/select-rust --component clippy,rustfmt
       - run: sudo apt-get update && sudo apt-get install --yes curl iproute2 nftables procps strace xz-utils
       # The cluster tests run in user namespaces, which Ubuntu denies to ordinary users.
       - run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
@@ -37,7 +35,7 @@ jobs:
     env:
       RUSTUP_TOOLCHAIN: stable
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo install --locked cargo-audit
       - run: cargo audit
 
@@ -51,13 +49,13 @@ jobs:
     env:
       ARCH: ${{ matrix.arch }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$ARCH-unknown-linux-gnu"
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+      - run: .ci/select-rust --target "$ARCH-unknown-linux-gnu"
       - run: sudo apt-get update && sudo apt-get install --yes qemu-user
       - run: cargo install --locked cargo-deb cargo-generate-rpm
       - run: packaging/build
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: pkgctl-${{ matrix.arch }}
           path: target/artifacts/${{ matrix.arch }}
