@@ -41,7 +41,7 @@ fn texts(folder: &Path, into: &mut Vec<(String, String)>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if path.is_dir() && !matches!(name.as_str(), "target" | ".git") {
+        if path.is_dir() && !matches!(name.as_str(), "target" | ".git" | "node_modules") {
             texts(&path, into);
         } else if let Ok(text) = std::fs::read_to_string(&path) {
             into.push((path.display().to_string(), text));
