@@ -32,6 +32,12 @@ fn row_of(key: &str, nth: usize) -> Vec<String> {
 }
 
 #[test]
+fn the_readme_names_the_required_rust_version() {
+    let required = concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"), ",");
+    assert!(include_str!("../../README.md").contains(required), "README.md lacks '{required}'");
+}
+
+#[test]
 fn every_dependency_is_listed_once_with_its_purpose() {
     let manifest: toml::Table = CARGO.parse().unwrap();
     let used = ["dependencies", "dev-dependencies"].iter().flat_map(|part| manifest[*part].as_table().unwrap().keys());

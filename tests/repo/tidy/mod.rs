@@ -262,8 +262,8 @@ fn names_features(source: &Source) -> Violations {
     if source.path == "engine/model/level.rs" || source.path.contains("compat") {
         return vec![];
     }
-    let levels =
-        ["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH"].map(|name| format!("Level::{name}"));
+    let levels = ["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH"]
+        .map(|name| format!("Level::{name}"));
     let lines = source.code().filter(|(_, line)| levels.iter().any(|level| line.contains(level)));
     lines.map(|(n, _)| (n, "name a `Feature` in src/engine/model/level.rs, and ask `supports`".to_owned())).collect()
 }
