@@ -171,6 +171,11 @@ impl Part {
         matches!(self.kind, "program" | "script" | "ocf" | "systemd")
     }
 
+    /// Whether pkgctl runs and replicates the server itself.
+    pub fn is_database(&self) -> bool {
+        matches!(self.kind, "postgresql" | "redis")
+    }
+
     pub fn has(&self, key: &str) -> bool {
         self.keys.iter().any(|(known, _)| *known == key)
     }

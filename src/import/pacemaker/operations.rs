@@ -107,12 +107,12 @@ fn monitors<'d>(primitive: &Primitive<'d>) -> Vec<Operation<'d>> {
 pub fn apply(primitive: &Primitive<'_>, mut part: Part) -> Part {
     let cib = primitive.cib;
     let monitors = monitors(primitive);
-    let is_replicated = matches!(part.kind, "drbd" | "postgresql") || part.text("replication").is_some();
+    let is_replicated = part.kind == "drbd" || part.is_database() || part.text("replication").is_some();
     report_unmanaged(primitive, &part);
     for op in defined(primitive).iter().filter(|op| op.is_enabled) {
         report_on_fail(primitive, op, part.has_processes() && !is_replicated);
     }
-    if part.has_processes() || part.kind == "postgresql" {
+    if part.has_processes() || part.is_database() {
         let leaves_node = monitors.iter().any(|op| op.is_enabled && matches!(op.on_fail, "fence" | "standby"));
         part = restarts(primitive, part, leaves_node);
     }
@@ -196,7 +196,7 @@ fn restarts(primitive: &Primitive<'_>, part: Part, leaves_node: bool) -> Part {
             let window = primitive.meta.read("failure-timeout", duration).filter(|window| window.0 > 0);
             ((failures - 1).min(most), window.or(Some(RESTART_WINDOW_MAX)))
         }
-        None if part.kind == "postgresql" => return part,
+        None if part.is_database() => return part,
         None if part.kind == "systemd" => (CRASH_LOOP.0, Some(CRASH_LOOP.1)),
         None => (most, None),
     };

@@ -20,6 +20,7 @@ pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
             Part::new("drbd", primitive.name()).with("resource", resource)
         }
         ("ocf", "pgsql" | "pgsqlms") if primitive.provider == "heartbeat" => postgresql(primitive),
+        ("ocf", "redis") if primitive.provider == "heartbeat" => redis(primitive),
         ("ocf", agent) if NEED_ATTRIBUTES.contains(&agent) => {
             return primitive.omit(
                 "its promotion needs Pacemaker's node attributes: use a script resource with `replication` \
@@ -34,13 +35,30 @@ pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
             }
             primitive.differs(
                 "start the package with `pkgctl replica seed PACKAGE --from LAST_PRIMARY`. Promotion scores are \
-                 ignored, and of the promotable agents only heartbeat:redis is tested",
+                 ignored, and pkgctl has not been tested with this agent",
             );
             primitive.as_agent().with("replication", "async")
         }
         _ => return primitive.omit("only OCF agents can be promoted"),
     };
     Outcome::Part(operations::apply(primitive, part))
+}
+
+/// The agent `redis`, whose own switchovers can lose writes.
+fn redis(primitive: &Primitive<'_>) -> Part {
+    let parameters = &primitive.parameters;
+    primitive.differs(
+        "pkgctl runs Redis 7 or later itself, takes the port from its configuration file, and by default fails over \
+         instead of restarting a crashed primary. Check the path in `config`, and start the package with `pkgctl \
+         replica seed PACKAGE --from LAST_PRIMARY` (docs/guides/redis.md)",
+    );
+    // These only tell the agent how to reach the server, and which copy to start first.
+    parameters.ignore(&["client_bin", "pidfile_name", "port", "rundir", "socket_name", "wait_last_known_master"]);
+    let config = parameters.any(&["config"]).unwrap_or("/etc/redis/redis.conf");
+    Part::new("redis", primitive.name())
+        .with("config", config)
+        .with_some("server", parameters.any(&["bin"]))
+        .with_some("user", parameters.any(&["user"]))
 }
 
 /// The agents `pgsql` and `pgsqlms` (PAF).

@@ -65,7 +65,7 @@ impl Member<'_> {
     }
 
     pub fn is_service(&self) -> bool {
-        matches!(self.kind(), Some("script" | "ocf" | "systemd" | "postgresql"))
+        matches!(self.kind(), Some("script" | "ocf" | "systemd" | "postgresql" | "redis"))
     }
 
     pub fn is_address(&self) -> bool {

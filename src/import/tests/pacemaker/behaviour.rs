@@ -256,3 +256,15 @@ fn an_address_without_interface_and_subnet_asks_for_the_device_option() {
     let imported = cib(&agent("vip", "heartbeat:IPaddr2", &[("ip", "192.0.2.9")]), "");
     assert_note(&imported, ImportOutcome::ToFillIn, "", "--device INTERFACE");
 }
+
+#[test]
+fn a_promotable_redis_becomes_the_kind_redis() {
+    let imported =
+        |parameters| cib(&format!("<master id='dbs'>{}</master>", agent("db", "heartbeat:redis", parameters)), "");
+    assert_has(&imported(&[]), "dbs", "kind = \"redis\"");
+    assert_has(&imported(&[]), "dbs", "config = \"/etc/redis/redis.conf\"");
+    let given =
+        imported(&[("config", "/etc/a.conf"), ("bin", "/opt/redis-server"), ("user", "cache"), ("port", "6380")]);
+    assert_has(&given, "dbs", "config = \"/etc/a.conf\"\nserver = \"/opt/redis-server\"\nuser = \"cache\"");
+    assert_eq!(refused(&given), [""; 0]);
+}

@@ -285,7 +285,7 @@ fn the_timeouts_of_a_promotable_clone_cover_promotion_and_demotion() {
         let ops = given.iter().map(|(name, timeout)| format!("<op name=\"{name}\" timeout=\"{timeout}\"/>"));
         let db = primitive(
             "db",
-            "heartbeat:redis",
+            "pacemaker:Stateful",
             &format!("<operations>{}</operations>", ops.collect::<Vec<_>>().concat()),
         );
         let imported = cib(&format!("<{wrapper} id=\"dbs\">{db}</{wrapper}>"), "");
