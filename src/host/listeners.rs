@@ -58,6 +58,16 @@ impl Listeners {
         self.conflicting_inodes(wanted).next().is_some()
     }
 
+    /// Whether a TCP socket listens on this address, or on the wildcard address of its family.
+    pub(crate) fn accepts_tcp(&self, address: SocketAddr) -> bool {
+        let mut on_port = self.by_port.get(&address.port()).into_iter().flatten();
+        on_port.any(|(listener, _)| {
+            let bound = listener.address.ip();
+            let is_wildcard = bound.is_unspecified() && bound.is_ipv4() == address.is_ipv4();
+            listener.protocol == Protocol::Tcp && (is_wildcard || bound == address.ip())
+        })
+    }
+
     fn conflicting_inodes(&self, wanted: Listener) -> impl Iterator<Item = u64> {
         let on_port = self.by_port.get(&wanted.address.port()).into_iter().flatten();
         on_port.filter(move |(other, _)| other.conflicts_with(wanted)).map(|(_, inode)| *inode)

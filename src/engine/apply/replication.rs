@@ -69,9 +69,16 @@ pub(super) fn change(
     if stored == *group.stored && !matches!(change, Change::AdoptStandby { .. }) {
         return Ok(Reply::Already);
     }
+    let loss = match &event {
+        Some((_, node, _)) if matches!(change, Change::Claim { .. }) => group.known_loss(*node),
+        Some(_) | None => None,
+    };
+    // The change may be a promotion, or the report of another port.
+    if let Some(port) = group.client_port() {
+        step.state.change_copy_history(package, |history| history.client_port = Some(port));
+    }
     if let Some((what, node, why)) = event {
         stored.revision = step.index;
-        let loss = if matches!(change, Change::Claim { .. }) { group.known_loss(node) } else { None };
         step.record(NewEvent::new(what, why).package(package).node(step.name(node)));
         if let Some(loss) = loss {
             step.record(NewEvent::new(EventKind::WritesLost, loss).package(package).node(step.name(node)));

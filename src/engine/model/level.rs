@@ -224,6 +224,9 @@ features! {
     PowerOffTimes = SEVENTH,
     /// The agents of a pair ask each other about their gateways and about a stalled disk.
     PairQueries = SEVENTH,
+
+    /// The port that the clients of a replicated service use is recorded, and Redis copies report an address that they do not listen on.
+    ClientAccess = EIGHTH,
 }
 
 impl State {
@@ -482,6 +485,7 @@ mod tests {
                 "RecoveryRecords ForcedCopyStops FileInventories StandbyAdoption ConfigurationFiles LinkChanges \
                  PowerOffTimes PairQueries",
             ),
+            (8, "ClientAccess"),
         ];
         let mut pinned = 0;
         for (number, names) in expected {

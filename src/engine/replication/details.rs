@@ -71,6 +71,11 @@ pub(crate) enum Shortfall {
 impl Details {
     /// Omits the fields that a member at `level` would not store.
     pub(crate) fn at_level(mut self, level: Level) -> Self {
+        if let Some(redis) = &mut self.redis
+            && !level.supports(Feature::ClientAccess)
+        {
+            redis.unbound = None;
+        }
         if !level.supports(Feature::ConfigurationFiles) {
             self.files = None;
         }

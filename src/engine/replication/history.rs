@@ -47,6 +47,9 @@ pub struct CopyHistory {
     /// From level 7 on: the adopted standbys that have not been admitted yet (R21).
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) adopted: BTreeSet<NodeId>,
+    /// From level 8 on: the port that clients used before the latest change, until the next seed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) client_port: Option<u16>,
 }
 
 /// The state of a database when its primary stopped gracefully (R18).
@@ -65,6 +68,7 @@ static NO_HISTORY: CopyHistory = CopyHistory {
     stale: BTreeSet::new(),
     graceful_stop: None,
     adopted: BTreeSet::new(),
+    client_port: None,
 };
 
 /// How long a stopping copy waits for others. After a failure, it waits only briefly.

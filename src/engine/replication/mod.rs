@@ -7,11 +7,12 @@
 //! - `orders`: what an agent asks of its copy. `observation`: what the copy reports.
 //! - `monitor`: the entries that follow from an observation. `view`: the status of each copy.
 //! - `guidance`: further input for a controller. `details`: its further reports. `warnings`: the risks that follow from them.
-//! - `history`: the facts that outlast a primary.
+//! - `history`: the facts that outlast a primary. `clients`: whether clients could reach a copy.
 //! - `adoption`: copies that were moved to another disk, and standbys that pkgctl has not made.
 //! - `redis`: the order of Redis copies by their data.
 
 mod adoption;
+mod clients;
 mod details;
 mod files;
 mod guidance;
@@ -30,6 +31,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::adoption::Adoption;
 pub(crate) use self::adoption::{AdoptionKind, adoption_advice};
+pub(crate) use self::clients::client_addresses;
 pub use self::details::Details;
 pub(crate) use self::details::{SLOT_PREFIX, Shortfall, WalEnd, slot_name};
 pub(crate) use self::files::{ConfigurationFiles, FileComparison, FileDifferences};

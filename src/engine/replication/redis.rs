@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::view::byte_count;
-use super::{Content, CopyId, Group, Replica, Role, SyncState, Warning};
+use super::{Content, CopyId, Group, Replica, Role, SyncState, Warning, client_addresses};
 use crate::engine::{LogIndex, NodeId};
 use crate::package::kind::{RedisResource, Replicated};
 
@@ -26,6 +26,9 @@ pub(crate) struct RedisDetails {
     pub saving: Saving,
     /// None while the data can change, and until it is known.
     pub data: Option<Holdings>,
+    /// An address of the package on which the server does not listen. It needs level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unbound: Option<IpAddr>,
 }
 
 /// Whether the server can write its data to disk.
@@ -73,6 +76,9 @@ pub(crate) struct RedisGuidance {
     pub is_persistent: bool,
     /// The other members.
     pub replicas: Vec<(CopyId, SocketAddr)>,
+    /// The floating IPs at which clients expect the server.
+    #[serde(default)]
+    pub client_addresses: Vec<IpAddr>,
 }
 
 impl<'s> Group<'s> {
@@ -87,7 +93,13 @@ impl<'s> Group<'s> {
         let is_persistent = self.redis()?.persistent;
         let others = self.members().filter(|node| *node != me);
         let replicas = others.filter_map(|node| Some((self.copy(node).id?, self.server_address(node)?))).collect();
-        Some(RedisGuidance { address: self.state.nodes.get(&me)?.address.ip(), is_persistent, replicas })
+        let address = self.state.nodes.get(&me)?.address.ip();
+        Some(RedisGuidance {
+            address,
+            is_persistent,
+            replicas,
+            client_addresses: client_addresses(&self.entry.definition),
+        })
     }
 
     fn server_address(self, node: NodeId) -> Option<SocketAddr> {
@@ -216,6 +228,13 @@ impl<'s> Group<'s> {
             Saving::Fails => Some(SAVE_FAILS.to_owned()),
             Saving::BlocksWrites => Some(format!("{SAVE_FAILS}, and refuses writes with MISCONF")),
         }
+    }
+
+    /// Why clients could not connect to the running Redis on this node, whatever its port.
+    pub(super) fn unbound_address(self, node: NodeId) -> Option<String> {
+        let address = self.details(node)?.redis?.unbound?;
+        self.runs_copy(node)
+            .then(|| format!("Redis does not listen on {address}; add `bind * -::*` to its file, and restart it"))
     }
 
     pub(super) fn save_warning(self, node: NodeId) -> Option<Warning> {

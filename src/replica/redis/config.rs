@@ -30,6 +30,26 @@ pub(super) struct Config {
     directives: BTreeMap<String, Vec<String>>,
 }
 
+/// An argument of `bind`.
+struct BoundAddress {
+    ip: IpAddr,
+    /// A dash marks an address that Redis skips if the host lacks it.
+    is_optional: bool,
+}
+
+impl BoundAddress {
+    /// None for a host name.
+    fn parse(word: &str) -> Option<Self> {
+        let ip = match word.trim_prefix('-') {
+            "*" => Ipv4Addr::UNSPECIFIED.into(),
+            "::*" => Ipv6Addr::UNSPECIFIED.into(),
+            "localhost" => Ipv4Addr::LOCALHOST.into(),
+            literal => literal.parse().ok()?,
+        };
+        Some(Self { ip, is_optional: word.starts_with('-') })
+    }
+}
+
 impl Config {
     pub(super) fn read(path: &Path) -> Result<Self> {
         let mut config = Self::default();
@@ -130,31 +150,35 @@ impl Config {
         self.value("unixsocket").map(Path::new)
     }
 
-    /// The addresses that the server listens on. A host name is skipped.
-    fn bound_addresses(&self) -> Vec<IpAddr> {
-        let Some(words) = self.directives.get("bind") else { return vec![Ipv4Addr::UNSPECIFIED.into()] };
-        let address = |word: &String| match word.trim_start_matches('-') {
-            "*" => Some(Ipv4Addr::UNSPECIFIED.into()),
-            "::*" => Some(Ipv6Addr::UNSPECIFIED.into()),
-            "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
-            literal => literal.parse().ok(),
-        };
-        // A dash marks an address that the host may lack.
-        let (optional, required): (Vec<&String>, Vec<&String>) = words.iter().partition(|word| word.starts_with('-'));
-        required.into_iter().chain(optional).filter_map(address).collect()
+    /// The arguments of `bind`. Redis splits a single one, so that a quoted list works too.
+    fn bind_arguments(&self) -> Option<Vec<String>> {
+        match self.directives.get("bind")?.as_slice() {
+            [list] => Some(split_words(list)),
+            words => Some(words.to_vec()),
+        }
+    }
+
+    /// The addresses that the server listens on, the required ones first. A host name is skipped.
+    fn bound_addresses(&self) -> Vec<BoundAddress> {
+        let words = self.bind_arguments().unwrap_or_else(|| vec!["*".to_owned(), "-::*".to_owned()]);
+        let mut addresses: Vec<BoundAddress> = words.iter().filter_map(|word| BoundAddress::parse(word)).collect();
+        addresses.sort_by_key(|bound| bound.is_optional);
+        addresses
     }
 
     pub(super) fn listens_only_on_loopback(&self) -> bool {
         let addresses = self.bound_addresses();
-        self.directives.get("bind").is_some_and(|words| words.len() == addresses.len())
-            && addresses.iter().all(IpAddr::is_loopback)
+        self.bind_arguments().is_some_and(|words| words.len() == addresses.len())
+            && addresses.iter().all(|bound| bound.ip.is_loopback())
     }
 
-    /// Whether clients can connect to this address once the node has it.
+    /// Whether clients can connect to this floating IP once the node has it. Redis binds only at its start, when a replica lacks
+    /// the address, and then skips an optional one.
     pub(super) fn listens_on(&self, address: IpAddr) -> bool {
-        let covers =
-            |bound: &IpAddr| *bound == address || (bound.is_unspecified() && bound.is_ipv4() == address.is_ipv4());
-        !self.directives.contains_key("bind") || self.bound_addresses().iter().any(covers)
+        self.bound_addresses().iter().any(|bound| {
+            let is_wildcard = bound.ip.is_unspecified() && bound.ip.is_ipv4() == address.is_ipv4();
+            is_wildcard || (bound.ip == address && !bound.is_optional)
+        })
     }
 
     /// Whether protected mode rejects other hosts. It does unless the default user has a password.
@@ -172,14 +196,15 @@ impl Config {
         self.directives.get("user default").map_or(self.value("requirepass").is_some(), has_password)
     }
 
-    /// How the controller reaches the server on its own node, whose address is `node`.
-    pub(super) fn endpoint(&self, node: IpAddr) -> Endpoint {
-        let address = match self.bound_addresses().first() {
-            Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.into(),
-            Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Ipv6Addr::LOCALHOST.into(),
-            Some(address) => *address,
-            None => node,
-        };
+    /// How the controller reaches the server on its own node, whose address is `node`. `own` are the node's permanent addresses.
+    /// Any other would lead to another node's server, for example if the file was copied from there.
+    pub(super) fn endpoint(&self, node: IpAddr, own: &[IpAddr]) -> Endpoint {
+        let mut candidates = self.bound_addresses().into_iter().map(|bound| match bound.ip {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        });
+        let address = candidates.find(|ip| ip.is_loopback() || own.contains(ip)).unwrap_or(node);
         Endpoint { address: SocketAddr::new(address, self.port()), login: self.login() }
     }
 
@@ -325,27 +350,32 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_controller_connects_to_an_address_that_the_server_binds() {
+    fn the_controller_connects_to_an_address_that_the_server_binds_on_this_node() {
         for (bind, address, is_local) in [
             ("", "127.0.0.1:6379", false),
             ("bind 127.0.0.1 -::1", "127.0.0.1:6379", true),
             ("bind -::* *", "127.0.0.1:6379", false),
             ("bind ::*", "[::1]:6379", false),
             ("bind 10.0.0.7 127.0.0.1", "10.0.0.7:6379", false),
+            ("bind \"10.0.0.7 127.0.0.1\"", "10.0.0.7:6379", false),
+            ("bind 10.0.0.2 127.0.0.1", "127.0.0.1:6379", false),
+            ("bind 10.0.0.2", "10.0.0.1:6379", false),
             ("bind db1.example", "10.0.0.1:6379", false),
         ] {
             let config = config(bind);
-            assert_eq!(config.endpoint(NODE).address.to_string(), address);
+            assert_eq!(config.endpoint(NODE, &[NODE, "10.0.0.7".parse().unwrap()]).address.to_string(), address);
             assert_eq!(config.listens_only_on_loopback(), is_local, "{bind}");
         }
     }
 
     #[test]
-    fn only_a_wildcard_of_its_family_or_the_address_itself_covers_a_floating_ip() {
+    fn only_a_wildcard_of_its_family_or_the_required_address_itself_covers_a_floating_ip() {
         for (bind, listens) in [
             ("", true),
             ("bind * -::*", true),
-            ("bind -10.0.0.9", true),
+            ("bind \"* -::*\"", true),
+            ("bind 10.0.0.9", true),
+            ("bind -10.0.0.9", false),
             ("bind ::*", false),
             ("bind 127.0.0.1 10.0.0.1", false),
         ] {

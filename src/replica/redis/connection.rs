@@ -73,8 +73,10 @@ impl Connection {
     }
 
     pub(super) async fn read(&mut self, limit: Duration) -> Result<Reading, Failure> {
-        let text: String = self.query(&cmd("INFO"), limit).await?;
-        Reading::parse(&text).ok_or_else(|| Failure::Rejected("INFO without its replication section".to_owned()))
+        // INFO lists the first word of each error that a script has returned, which can be any bytes.
+        let bytes: Vec<u8> = self.query(&cmd("INFO"), limit).await?;
+        Reading::parse(&String::from_utf8_lossy(&bytes))
+            .ok_or_else(|| Failure::Rejected("INFO without its replication section".to_owned()))
     }
 
     /// Runs a command whose result is not needed.

@@ -1,5 +1,6 @@
 //! The health check. Only silence counts as a failure: a server that answers with an error is alive, and has the data.
 
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,6 +9,7 @@ use super::connection::Failure;
 use super::reading::{AppendOnlyFile, Reading};
 use super::{COMMAND_WITHIN, Phase, Redis};
 use crate::engine::replication::{Saving, Warning};
+use crate::host::listeners::Listeners;
 use crate::package::Check;
 use crate::replica::driver::{Fatal, Unhealthy};
 
@@ -93,11 +95,32 @@ impl Redis {
             let what = "'persistent' is set, but Redis keeps no append-only file";
             warnings.push(Warning::new(true, what, "restart the package, or remove 'persistent'"));
         }
+        let unbound = self.unbound_address()?;
         let mut details = self.shared.details.borrow_mut();
         details.warnings = warnings;
         details.is_stuck = false;
-        details.redis.get_or_insert_default().saving = saving;
+        let redis = details.redis.get_or_insert_default();
+        redis.saving = saving;
+        redis.unbound = unbound;
         Ok(())
+    }
+
+    /// A floating IP on which the server does not listen. The file cannot tell, because it may have changed since the start.
+    fn unbound_address(&mut self) -> Result<Option<IpAddr>> {
+        let guidance = self.guidance();
+        let Some(redis) = guidance.as_ref().and_then(|guidance| guidance.redis.as_ref()) else { return Ok(None) };
+        let server = self.server()?;
+        // Reading the kernel's sockets at every check would be expensive.
+        if server.bound == redis.client_addresses {
+            return Ok(None);
+        }
+        let listeners = Listeners::read();
+        let port = server.config.port();
+        let unbound = redis.client_addresses.iter().find(|ip| !listeners.accepts_tcp(SocketAddr::new(**ip, port)));
+        if unbound.is_none() {
+            server.bound.clone_from(&redis.client_addresses);
+        }
+        Ok(unbound.copied())
     }
 
     async fn saving(&mut self, reading: &Reading) -> Result<Saving> {

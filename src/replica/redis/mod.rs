@@ -83,6 +83,8 @@ struct Server {
     silences: u32,
     /// At its last answer, it was receiving or loading a snapshot.
     is_resynchronizing: bool,
+    /// The floating IPs on which it has been found to listen.
+    bound: Vec<IpAddr>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,7 +96,15 @@ enum Phase {
 
 impl Server {
     fn new(process: Process, connection: Connection, config: Config) -> Self {
-        Self { process, connection, config, phase: Phase::Starting, silences: 0, is_resynchronizing: false }
+        Self {
+            process,
+            connection,
+            config,
+            phase: Phase::Starting,
+            silences: 0,
+            is_resynchronizing: false,
+            bound: Vec::new(),
+        }
     }
 }
 

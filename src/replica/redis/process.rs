@@ -53,7 +53,7 @@ impl Process {
         output: Output,
     ) -> Result<Self> {
         let (reader, writer) = io::pipe()?;
-        let mut command = command(redis, credentials)?;
+        let mut command = command(&redis.server, credentials)?;
         command.args([&redis.config, "-"]).stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer);
         let mut child = command.spawn().with_context(|| format!("cannot run {}", redis.server))?;
         let (kept, last_lines) = watch::channel(VecDeque::new());
@@ -87,8 +87,8 @@ impl Process {
     }
 }
 
-/// The server program, to be run as the server's user.
-pub(super) fn command(redis: &RedisResource, credentials: &Credentials) -> Result<Command> {
+/// A program that runs as the server's user, with the server's limits.
+pub(super) fn command(program: &str, credentials: &Credentials) -> Result<Command> {
     let uid = Uid::from_raw(credentials.uid);
     let gid = Gid::from_raw(credentials.gid);
     let groups: Vec<Gid> = credentials.groups.iter().copied().map(Gid::from_raw).collect();
@@ -103,7 +103,7 @@ pub(super) fn command(redis: &RedisResource, credentials: &Credentials) -> Resul
         }
         Ok(())
     };
-    let mut command = Command::new(&redis.server);
+    let mut command = Command::new(program);
     command.current_dir("/").kill_on_drop(true);
     // SAFETY: `prepare` only makes system calls, and allocates nothing.
     unsafe { command.pre_exec(prepare) };

@@ -1,21 +1,22 @@
 //! What pkgctl requires of a node's Redis. A start tests it, and so does `pkgctl check`, through the inspector.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
 use super::config::Config;
 use super::process::{self, Output, Process};
-use crate::package::kind::{Hold, RedisResource};
+use crate::engine::replication::client_addresses;
+use crate::package::kind::RedisResource;
 use crate::package::{Finding, Package, ResourceName};
 use crate::replica::tool;
 use crate::resource::Credentials;
 
 const VERSION_MIN: u32 = 7;
 const COMMANDS: [&str; 4] = ["CLIENT", "INFO", "PING", "REPLICAOF"];
-const VERSION_WITHIN: Duration = Duration::from_secs(30);
+const TEST_WITHIN: Duration = Duration::from_secs(30);
 /// Redis has no option that only tests its configuration. It stops at the first invalid line, so it gets one after the file.
 const TEST_DIRECTIVE: &str = "pkgctl-end-of-configuration";
 
@@ -32,6 +33,8 @@ pub(super) enum Unmet {
     Cluster,
     #[error("the configuration sets no data directory")]
     NoDirectory,
+    #[error("the user {user} cannot write to the data directory {}", .directory.display())]
+    ReadOnly { user: String, directory: PathBuf },
     #[error("'persistent' is set, but the configuration lacks `appendonly yes`")]
     NotPersistent,
     #[error("Redis listens only on the loopback interface, so no replica can connect")]
@@ -55,6 +58,7 @@ impl Unmet {
             }
             Self::Cluster => format!("remove `cluster-enabled` from {file}"),
             Self::NoDirectory => format!("set `dir` to an absolute path in {file}"),
+            Self::ReadOnly { user, .. } => format!("make {user} its owner, and mount its filesystem writable"),
             Self::NotPersistent => format!("add that line to {file} and restart the package, or remove 'persistent'"),
             Self::Renamed(_) => format!("remove that `rename-command` from {file}, and restrict clients with an ACL"),
             Self::LoopbackOnly | Self::NotBound(_) => format!("add `bind * -::*` to {file}"),
@@ -70,6 +74,7 @@ impl Unmet {
             | Self::Tls
             | Self::Cluster
             | Self::NoDirectory
+            | Self::ReadOnly { .. }
             | Self::LoopbackOnly
             | Self::Protected
             | Self::Renamed(_)
@@ -107,7 +112,8 @@ fn unmet_for_replicas(config: &Config) -> Vec<Unmet> {
 
 /// Tests the program's version and the syntax of the configuration, without touching the data.
 pub(super) async fn test(redis: &RedisResource, credentials: &Credentials, config: &Config) -> Result<Option<Unmet>> {
-    let banner = tool::run(process::command(redis, credentials)?.arg("--version"), VERSION_WITHIN).await?.output()?;
+    let banner =
+        tool::run(process::command(&redis.server, credentials)?.arg("--version"), TEST_WITHIN).await?.output()?;
     let version = major_version(&banner).with_context(|| format!("{} is not a Redis server", redis.server))?;
     if version < VERSION_MIN {
         return Ok(Some(Unmet::Version(version)));
@@ -150,8 +156,9 @@ fn inspect(redis: &RedisResource, package: &Package) -> Result<Vec<Unmet>> {
     }
     let config = Config::read(Path::new(&redis.config))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let failed_test = tokio::task::LocalSet::new().block_on(&runtime, test(redis, &credentials, &config))?;
-    let mut unmet = Vec::from_iter(failed_test);
+    let tasks = tokio::task::LocalSet::new();
+    let mut unmet = Vec::from_iter(tasks.block_on(&runtime, test(redis, &credentials, &config))?);
+    unmet.extend(tasks.block_on(&runtime, test_directory(redis, &credentials, &config))?);
     unmet.extend(unmet_by(&config, redis.persistent));
     if package.nodes.len() > 1 {
         unmet.extend(unmet_for_replicas(&config));
@@ -162,13 +169,15 @@ fn inspect(redis: &RedisResource, package: &Package) -> Result<Vec<Unmet>> {
     Ok(unmet)
 }
 
-/// The floating IPs at which clients expect Redis. With another service in the package, they may be meant for that.
-fn client_addresses(package: &Package) -> Vec<IpAddr> {
-    if package.resources.iter().any(|resource| resource.kind.schema().has_processes) {
-        return Vec::new();
+/// Redis starts without that permission, and fails only when it saves or receives a snapshot.
+async fn test_directory(redis: &RedisResource, credentials: &Credentials, config: &Config) -> Result<Option<Unmet>> {
+    let directory = config.directory();
+    // Both have their own findings.
+    if directory == Path::new("/") || !directory.exists() {
+        return Ok(None);
     }
-    let address = |hold| if let Hold::Address(ip) = hold { Some(ip.address) } else { None };
-    package.resources.iter().filter_map(|resource| address(resource.kind.hold())).collect()
+    let ran = tool::run(process::command("/usr/bin/test", credentials)?.arg("-w").arg(&directory), TEST_WITHIN).await?;
+    Ok((ran.code != Some(0)).then(|| Unmet::ReadOnly { user: redis.user.clone(), directory }))
 }
 
 #[cfg(test)]

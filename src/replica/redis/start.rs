@@ -1,6 +1,7 @@
 //! Starts the server as a replica without a primary, and stops it with its data saved.
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, Server, requirements};
 use crate::engine::BootTime;
 use crate::engine::replication::{Binding, Holdings, Orders};
 use crate::host::clock::{boot_now, wall_now};
+use crate::host::netlink::route::Route;
 use crate::replica::driver::{SOON, STEADY, log};
 
 /// The pause after a failed start, unless a new promotion waits for the copy.
@@ -68,7 +70,7 @@ impl Redis {
         if let Some(unmet) = failed_test.or(requirements::unmet_by(&config, guidance.is_persistent).pop()) {
             bail!("{unmet}; {}", unmet.remedy(&self.resource));
         }
-        let endpoint = config.endpoint(guidance.address);
+        let endpoint = config.endpoint(guidance.address, &permanent_addresses(&guidance.client_addresses)?);
         if self.take_over(&config, &endpoint, orders).await? == Port::InUse {
             return Ok(STEADY);
         }
@@ -174,6 +176,13 @@ impl Redis {
     }
 }
 
+/// This node's addresses, without those that can move to another node. Kernels before 5.18 do not mark them.
+fn permanent_addresses(floating: &[IpAddr]) -> Result<Vec<IpAddr>> {
+    let mut addresses = Route::open()?.addresses()?;
+    addresses.retain(|address| !address.ours && !floating.contains(&address.ip));
+    Ok(addresses.iter().map(|address| address.ip).collect())
+}
+
 /// Fails now, and not in the middle of a switchover, if a command is denied or renamed.
 async fn test_permissions(connection: &mut Connection) -> Result<()> {
     let host = NO_PRIMARY.ip().to_string();
@@ -196,11 +205,9 @@ fn prepare_append_only_file(config: &Config, last_stop: Option<StopNote>) -> Res
     if !config.is_on("appendonly") || !config.snapshot().exists() {
         return Ok(());
     }
-    let directory = config.append_only_directory();
-    if last_stop.is_some_and(|note| !note.is_append_only_file_current) && directory.exists() {
-        let aside = directory.with_added_extension(format!("old-{}", wall_now().0 / 1000));
-        fs::rename(&directory, &aside).with_context(|| format!("cannot rename {}", directory.display()))?;
-        log(&format!("the append-only files may be older than the snapshot, and are kept in {}", aside.display()));
+    if last_stop.is_some_and(|note| !note.is_append_only_file_current) {
+        set_aside(&config.append_only_directory())?;
+        set_aside(&config.single_append_only_file())?;
     }
     if config.has_append_only_files() {
         return Ok(());
@@ -209,6 +216,17 @@ fn prepare_append_only_file(config: &Config, last_stop: Option<StopNote>) -> Res
     fs::hard_link(config.snapshot(), config.single_append_only_file())
         .context("cannot begin the append-only file with the snapshot")?;
     log("began the append-only file with the snapshot");
+    Ok(())
+}
+
+/// Renames append-only files that may be outdated, if they exist.
+fn set_aside(path: &Path) -> Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    let aside = path.with_added_extension(format!("old-{}", wall_now().0 / 1000));
+    fs::rename(path, &aside).with_context(|| format!("cannot rename {}", path.display()))?;
+    log(&format!("{} may be older than the snapshot, and is kept as {}", path.display(), aside.display()));
     Ok(())
 }
 

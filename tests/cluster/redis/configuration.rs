@@ -3,6 +3,7 @@
 use std::fs;
 
 use nix::sys::signal::Signal;
+use pkgctl::lab::floating_address;
 
 use super::fixture::{Cache, PAIR, REDIS, SECRET, VALKEY};
 use crate::support::bench::PATIENCE;
@@ -51,6 +52,12 @@ fn a_bad_configuration_is_named_without_its_password(server: &'static str) {
     expect(cache.ctl("check testpkg1"), 1, "TLS");
     cache.configure("n1", &format!("masterauth \"{SECRET}-unbalanced"));
     expect(cache.ctl("check testpkg1"), 1, "quotes");
+    cache.configure("n1", &format!("bind 127.0.0.1 {} -{}", cache.bench.lab.address("n1"), floating_address(0)));
+    expect(cache.ctl("check testpkg1"), 1, "does not listen");
+    cache.configure("n1", "dir /usr");
+    expect(cache.ctl("check testpkg1"), 1, "cannot write");
+    cache.configure("n1", "bind \"* -::*\"");
+    expect(cache.ctl("check testpkg1"), 0, "");
     mistype(cache, "n1");
     expect(cache.ctl("check testpkg1"), 1, TYPO);
     // The start timeout is longer than a command may take in a test.

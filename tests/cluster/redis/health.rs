@@ -36,6 +36,16 @@ fn restart_the_unit(cache: &Cache) {
     }
 }
 
+/// INFO lists the first word of the error from then on, so every later step reads bytes that are not UTF-8.
+fn return_a_binary_error(cache: &Cache) {
+    let mut connection = cache.client.connect(cache.bench.lab.address("n1")).unwrap();
+    let script = r"return redis.error_reply('job\254 is locked')";
+    assert!(redis::cmd("EVAL").arg(script).arg(0).exec(&mut connection).is_err());
+    let mut connection = cache.client.connect(cache.bench.lab.address("n1")).unwrap();
+    let errors: Vec<u8> = redis::cmd("INFO").arg("errorstats").query(&mut connection).unwrap();
+    assert!(errors.contains(&254), "{}", String::from_utf8_lossy(&errors));
+}
+
 fn exhaust_the_connections(cache: &Cache) {
     let servers: Vec<_> = PAIR.iter().map(|node| (cache.bench.lab.address(node), 6379)).collect();
     let open_all = || servers.repeat(MAX_CLIENTS + 10).into_iter().map(TcpStream::connect).collect();
@@ -99,6 +109,7 @@ fn only_a_failed_save_or_a_hang_moves(server: &'static str) {
     let lines = format!("maxclients {MAX_CLIENTS}\nbusy-reply-threshold 100");
     let Some(cache) = &Cache::start(server, PAIR, &lines) else { return };
     let before = incarnation(cache);
+    return_a_binary_error(cache);
     restart_the_unit(cache);
     exhaust_the_connections(cache);
     until_check_exits_with(cache, 0);

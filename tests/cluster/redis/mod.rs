@@ -9,4 +9,5 @@ mod fixture;
 mod handover;
 mod health;
 mod persistence;
+mod reachability;
 mod soak;

@@ -5,6 +5,24 @@ use crate::support::commands::expect;
 use crate::support::shell::on;
 
 #[lab]
+fn a_leftover_append_only_file_of_redis_6_does_not_replace_the_data() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    cache.halt();
+    for node in PAIR {
+        let old_write = r"*3\r\n$3\r\nSET\r\n$3\r\nold\r\n$1\r\n1\r\n";
+        on(
+            &cache.bench,
+            node,
+            &format!("cd {DATA} && printf '{old_write}' >appendonly.aof && chown redis appendonly.aof"),
+        );
+        cache.configure(node, "appendonly yes");
+    }
+    cache.operate("run testpkg1");
+    let primary = cache.until_replicated();
+    on(&cache.bench, primary, &format!("grep -q old {DATA}/appendonly.aof.old-*"));
+}
+
+#[lab]
 fn a_halt_keeps_writes_that_the_append_only_file_lacks_and_reports_a_failed_save() {
     let Some(cache) = &Cache::start(REDIS, PAIR, "save \"\"\nappendonly yes") else { return };
     for node in PAIR {

@@ -167,8 +167,67 @@ fn a_failed_save_makes_a_primary_leave_only_if_it_refuses_writes() {
         (1, Saving::Fails, true),
         (1, Saving::Works, false),
     ] {
-        describe(&mut log, at, RedisDetails { saving, data: None });
+        describe(&mut log, at, RedisDetails { saving, ..RedisDetails::default() });
         let why = unreached(&log.state, &log.state.packages[&p1()], log.nodes[at]);
         assert_eq!(why.is_some(), cannot_serve, "{at} {saving:?}: {why:?}");
     }
+}
+
+/// Like [`with_replicas`], with a floating IP, and every copy on port 6379.
+fn with_address() -> (Log, Token) {
+    let (mut log, token) = with_replicas();
+    let address = "name = 'p1'\nnodes = ['n1']\n[[resource]]\nkind = 'ip'\naddress = '10.0.0.9/24'";
+    let mut with_address = definition();
+    with_address.resources.extend(crate::package::parse("p1", address).unwrap().resources);
+    log.state.packages.get_mut(&p1()).unwrap().definition = with_address;
+    (0..3).for_each(|at| listens_on(&mut log, at, 6379));
+    (log, token)
+}
+
+fn listens_on(log: &mut Log, at: usize, port: u16) {
+    let report = CopyReport { content: content(at), port: Some(port), ..CopyReport::default() };
+    log.say(log.change(Change::Report { node: log.nodes[at], report }));
+}
+
+fn can_serve(log: &Log) -> Vec<bool> {
+    log.nodes.iter().map(|node| unreached(&log.state, &log.state.packages[&p1()], *node).is_none()).collect()
+}
+
+#[test]
+fn a_copy_with_another_port_cannot_serve_even_after_its_promotion() {
+    let (mut log, token) = with_address();
+    listens_on(&mut log, 1, 6380);
+    assert_eq!(can_serve(&log), [true, false, true]);
+    log.release(0, token, ReleaseOutcome::Stopped);
+    promote(&mut log, 1);
+    assert_eq!(can_serve(&log), [true, false, true]);
+    listens_on(&mut log, 1, 6379);
+    assert_eq!(can_serve(&log), [true, true, true]);
+}
+
+#[test]
+fn a_new_port_counts_once_every_copy_has_it() {
+    let (mut log, _) = with_address();
+    listens_on(&mut log, 0, 6380);
+    listens_on(&mut log, 1, 6380);
+    assert_eq!(can_serve(&log), [false, false, true]);
+    listens_on(&mut log, 2, 6380);
+    assert_eq!(can_serve(&log), [true, true, true]);
+    listens_on(&mut log, 2, 6379);
+    assert_eq!(can_serve(&log), [true, true, false]);
+}
+
+#[test]
+fn ports_may_differ_in_a_package_without_an_address() {
+    let (mut log, _) = with_replicas();
+    (0..3).zip(6379..).for_each(|(at, port)| listens_on(&mut log, at, port));
+    assert_eq!(can_serve(&log), [true, true, true]);
+}
+
+#[test]
+fn an_unbound_address_is_stored_only_from_level_8() {
+    let redis = RedisDetails { unbound: "10.0.0.9".parse().ok(), ..RedisDetails::default() };
+    let details = Details { redis: Some(redis), ..Details::default() };
+    assert_eq!(details.clone().at_level(Level::SEVENTH).redis, Some(RedisDetails::default()));
+    assert_eq!(details.clone().at_level(Level::EIGHTH), details);
 }

@@ -14,6 +14,7 @@ pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<St
         .or_else(|| everywhere::trouble(entry, node))
         .or_else(|| no_ping(state, entry, node))
         .or_else(|| Group::of(state, entry)?.write_failure(node))
+        .or_else(|| Group::of(state, entry)?.connection_failure(node))
 }
 
 /// Describes a dead interface on `node` that carries one of the package's addresses, or the loss of its `listen` network.
