@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::body::{Body, By, PathName, name};
+use super::body::{Body, By, Freshness, PathName, QueryParams, name};
 use super::packages::change;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -13,7 +13,7 @@ use crate::api::types::{Changed, Examined};
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
-use crate::package::kind::{DIRECTORY_KEY, RESTORE_KEY, Replicated, TARGET_KEY, VERSION_KEY};
+use crate::package::kind::{DIRECTORY_KEY, RESTORE_KEY, RUNNING_SERVER_KEY, Replicated, TARGET_KEY, VERSION_KEY};
 use crate::package::need::Meaning;
 use crate::package::{Finding, NodeName, Package, PackageName};
 
@@ -21,8 +21,11 @@ use crate::package::{Finding, NodeName, Package, PackageName};
 const INSPECTION_ATTEMPTS: usize = 7;
 
 /// `GET /v1/replicas`.
-pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<ReplicaView>>, ApiError> {
-    backend.linearize().await?;
+pub(super) async fn list<D: Backend>(
+    State(backend): State<D>,
+    QueryParams(freshness): QueryParams<Freshness>,
+) -> Result<Json<Vec<ReplicaView>>, ApiError> {
+    freshness.reached(&backend).await?;
     Ok(Json(backend.read(replicas)))
 }
 
@@ -47,6 +50,7 @@ pub(super) async fn seed<D: Backend>(
         }
     };
     check_node(&backend, &package, &node, is_obstacle).await?;
+    check_running_servers(&backend, &package).await?;
     let password = random::datagram_key().into();
     submit(&backend, &given, &node, by, |node| Change::Seed { node, accept_loss, password }).await
 }
@@ -128,6 +132,25 @@ async fn check_node<D: Backend>(
             obstacles.join("; ")
         )))
     }
+}
+
+/// Refuses a seed if any node runs a Redis that its takeover would miss. A second server would overwrite its files.
+async fn check_running_servers<D: Backend>(backend: &D, package: &PackageName) -> Result<(), ApiError> {
+    let definition = backend.read(|state| {
+        let group = Group::of(state, state.packages.get(package)?)?;
+        (group.redis().is_some() && group.stored.claim.is_none()).then(|| group.entry.definition.clone())
+    });
+    let Some(definition) = definition else { return Ok(()) };
+    for answer in inspect(backend, &definition, |_| true).await {
+        if let Some(finding) = answer.findings.iter().find(|finding| finding.key == RUNNING_SERVER_KEY) {
+            return Err(ApiError::conflict(format!(
+                "on {}, {}; nothing was changed",
+                answer.node,
+                finding.with_remedy()
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn is_up<D: Backend>(backend: &D, node: &NodeName) -> bool {

@@ -106,12 +106,7 @@ async fn start_adopted_standby(client: &Client, out: &Out, verb: &Adopt) -> Resu
 
 pub(in crate::cli) async fn replica(client: &Client, out: &Out, verb: &ReplicaCommand) -> Result<(), Failed> {
     match verb {
-        ReplicaCommand::Status { package } => {
-            let copies = copies(client, package.as_ref()).await?;
-            out.value(&json!({"replicas": copies}));
-            table(out, &copies);
-            Ok(())
-        }
+        ReplicaCommand::Status { package } => status(client, out, package.as_ref()).await,
         ReplicaCommand::Seed { package, from, accept_loss, no_wait } => {
             let request = SeedRequest { node: from.clone(), accept_loss: *accept_loss };
             seed(client, out, package, &request, *no_wait).await
@@ -130,6 +125,25 @@ pub(in crate::cli) async fn replica(client: &Client, out: &Out, verb: &ReplicaCo
             print_result(client, out, package, files).await
         }
     }
+}
+
+/// Works without quorum too, because the operator must then judge which copy to keep.
+async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -> Result<(), Failed> {
+    let (copies, is_stale) = match copies(client, package).await {
+        Err(failed) if failed.is_unreachable() => {
+            let Ok(all) = client.get(Route::Replicas.query("?stale=true")).await else { return Err(failed) };
+            let copies = of_package(all, package);
+            if copies.is_empty() {
+                return Err(failed);
+            }
+            out.warn("this node has no quorum, so the copies may have changed since their last reports");
+            (copies, true)
+        }
+        current => (current?, false),
+    };
+    out.value(&json!({"replicas": copies, "stale": is_stale}));
+    table(out, &copies);
+    Ok(())
 }
 
 async fn seed(
@@ -175,9 +189,13 @@ pub(in crate::cli) async fn start_blocker(
     Ok(findings.find(|finding| finding.prevents_start).map(Finding::with_remedy))
 }
 
-async fn copies(client: &Client, package: Option<&PackageName>) -> Result<Vec<ReplicaView>, Failed> {
-    let mut copies: Vec<ReplicaView> = client.get(Route::Replicas).await?;
+fn of_package(mut copies: Vec<ReplicaView>, package: Option<&PackageName>) -> Vec<ReplicaView> {
     copies.retain(|copy| package.is_none_or(|package| copy.package == *package));
+    copies
+}
+
+async fn copies(client: &Client, package: Option<&PackageName>) -> Result<Vec<ReplicaView>, Failed> {
+    let copies = of_package(client.get(Route::Replicas).await?, package);
     if let Some(package) = package
         && copies.is_empty()
     {
@@ -197,6 +215,14 @@ fn table(out: &Out, copies: &[ReplicaView]) {
         [] => out.say("no package has a replicated resource"),
         _ => out
             .table(&["PACKAGE", "NODE", "ROLE", "DATA", "LAG", "DETAIL"], &copies.iter().map(row).collect::<Vec<_>>()),
+    }
+    for copy in copies {
+        for directory in &copy.kept {
+            out.say(&format!(
+                "'{}' on {}: data from before a failover or seed is kept in {directory}",
+                copy.package, copy.node
+            ));
+        }
     }
 }
 

@@ -6,9 +6,13 @@ use crate::engine::replication::{Change, CopyHistory, Details, Group, outside_wr
 use crate::engine::{NodeId, State};
 use crate::package::PackageName;
 
-/// Called after `change` has changed the claim or the copies.
-pub(super) fn changed(state: &mut State, package: &PackageName, change: &Change) {
-    let is_database = state.packages.get(package).and_then(|entry| Group::of(state, entry)?.database()).is_some();
+/// Called after `change` has changed the claim, or the copy on `node`.
+pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, change: &Change) {
+    let group = state.packages.get(package).and_then(|entry| Group::of(state, entry));
+    let is_database = group.and_then(Group::database).is_some();
+    let protected = group.filter(|group| group.protects_data());
+    let is_durable = protected.and_then(|group| group.appends(node)) == Some(true);
+    let promoted_with = protected.and_then(|group| group.stream_end(node));
     state.change_copy_history(package, |history| match change {
         Change::Seed { accept_loss, .. } => {
             let is_timeline_abandoned = is_database && (*accept_loss || history.is_timeline_abandoned);
@@ -17,6 +21,8 @@ pub(super) fn changed(state: &mut State, package: &PackageName, change: &Change)
         Change::Claim { .. } | Change::Resume { .. } => {
             (history.final_position, history.graceful_stop) = (None, None);
             history.was_halted = false;
+            history.is_durable = is_durable;
+            history.promoted_with = promoted_with;
             history.conflicts.clear();
         }
         // A controller of an earlier release reports no timeline.
@@ -43,7 +49,12 @@ pub(super) fn describe(step: &mut Step, package: &PackageName, node: NodeId, det
     let stored = step.state.copy_details.entry(package.clone()).or_default();
     let before = stored.insert(node, details.clone()).unwrap_or_default();
     let claimant = last_primary(step.state, package);
+    let group = step.state.packages.get(package).and_then(|entry| Group::of(step.state, entry));
+    let primary_appends = group.filter(|group| group.is_leading(node)).and_then(|group| group.appends(node));
     step.state.change_copy_history(package, |history| {
+        if let Some(appends) = primary_appends {
+            history.is_durable = appends;
+        }
         if let Some(timeline) = details.timeline.filter(|timeline| *timeline > history.timeline) {
             history.timeline = timeline;
             history.is_timeline_abandoned &= claimant != Some(node);

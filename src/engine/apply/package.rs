@@ -97,6 +97,7 @@ fn withdraw_owner(step: &mut Step, package: &PackageName) -> Result<Reply, Rejec
 
 /// Makes `node` ineligible until the next `run`, and cancels a switchover to it.
 fn withdraw(step: &mut Step, package: &PackageName, node: &NodeName) -> Result<Reply, Rejected> {
+    super::replication::check_stop(step.state, package, node)?;
     let withdrawn = Eligibility::Withdrawn { since: step.wall, by: clip(step.by) };
     let id = step.state.node_named(node);
     let entry = step.package_mut(package)?;

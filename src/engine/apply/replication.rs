@@ -11,7 +11,7 @@ use crate::engine::state::Desired;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State};
 use crate::maps::CollectMap;
 use crate::package::kind::{PostgresqlResource, Replicated, ReplicationMode};
-use crate::package::{Package, PackageName};
+use crate::package::{NodeName, Package, PackageName};
 
 /// The event that a change records: its kind, node and text. A change without one does not raise the revision.
 type Outcome = Result<Option<(EventKind, NodeId, String)>, String>;
@@ -70,7 +70,9 @@ pub(super) fn change(
         return Ok(Reply::Already);
     }
     let loss = match &event {
-        Some((_, node, _)) if matches!(change, Change::Claim { .. }) => group.known_loss(*node),
+        Some((_, node, _)) if matches!(change, Change::Claim { .. }) => {
+            group.known_loss(*node).or_else(|| group.possible_loss(*node))
+        }
         Some(_) | None => None,
     };
     // The change may be a promotion, or the report of another port.
@@ -83,7 +85,7 @@ pub(super) fn change(
         if let Some(loss) = loss {
             step.record(NewEvent::new(EventKind::WritesLost, loss).package(package).node(step.name(node)));
         }
-        super::copy_history::changed(step.state, package, change);
+        super::copy_history::changed(step.state, package, node, change);
     }
     step.state.replication.insert(package.clone(), stored);
     Ok(Reply::Done)
@@ -142,10 +144,18 @@ impl Draft<'_> {
         let name = self.name(node);
         let package = &self.group.entry.definition.name;
         let is_intact_primary = group.primary().is_some_and(|it| it.node == node) && !group.is_overwritten(node);
-        if group.obstacle(node).is_none() && (!accept_loss || is_intact_primary) {
+        let has_served = group.stored.claim.is_some();
+        let is_promotable = group.obstacle(node).is_none();
+        // A start may prefer another Redis copy, and would ignore a snapshot that an operator has restored.
+        if is_promotable && has_served && group.protects_data() && !is_intact_primary && !accept_loss {
+            return Err(format!(
+                "'{package}' already has data, and `pkgctl run {package}` starts it; to replace that data with the files on \
+                 {name}, halt the package and add --accept-loss"
+            ));
+        }
+        if is_promotable && (!accept_loss || is_intact_primary) {
             return Ok(None);
         }
-        let has_served = group.stored.claim.is_some();
         if has_served && !accept_loss {
             if let Some(advice) = group.advice_if_moved(node) {
                 return Err(format!("the copy on {name} was replaced; {advice}"));
@@ -400,6 +410,18 @@ fn is_other_service(old: &Package, new: &Package) -> bool {
         package.replicated().map(|(resource, service)| (resource.name.clone(), resource.kind.word(), service.mode()))
     };
     service(old) != service(new)
+}
+
+/// Refuses to disable the node that runs the only complete copy of a Redis package.
+pub(super) fn check_stop(state: &State, package: &PackageName, node: &NodeName) -> Result<(), Rejected> {
+    let group = state.packages.get(package).and_then(|entry| Group::of(state, entry));
+    if group.zip(state.node_named(node)).is_some_and(|(group, node)| group.is_only_complete_copy(node)) {
+        return Err(refused(format!(
+            "{node} has the only complete copy of '{package}', so no replica can take over; wait until `pkgctl replica status \
+             {package}` shows one as following, or stop the package everywhere with `pkgctl halt {package}`"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses to remove a node that has the last in-sync copy of any package.

@@ -227,6 +227,8 @@ features! {
 
     /// The port that the clients of a replicated service use is recorded, and Redis copies report an address that they do not listen on.
     ClientAccess = EIGHTH,
+    /// Redis servers write an append-only file, only a complete copy is promoted, and a resource can be a `cache`.
+    CompleteCopies = EIGHTH,
 }
 
 impl State {
@@ -286,6 +288,9 @@ fn resource_level(resource: &Resource) -> Level {
 
 /// The level that a resource's keys need, whatever its kind.
 fn options_level(resource: &Resource) -> Level {
+    if matches!(resource.kind.hold().replicated(), Some(Replicated::Redis(redis)) if redis.cache) {
+        return Feature::CompleteCopies.level();
+    }
     if !resource.kind.compared_files().is_empty() {
         return Feature::FileInventories.level();
     }
@@ -485,7 +490,7 @@ mod tests {
                 "RecoveryRecords ForcedCopyStops FileInventories StandbyAdoption ConfigurationFiles LinkChanges \
                  PowerOffTimes PairQueries",
             ),
-            (8, "ClientAccess"),
+            (8, "ClientAccess CompleteCopies"),
         ];
         let mut pinned = 0;
         for (number, names) in expected {

@@ -56,6 +56,9 @@ pub struct Details {
     /// Set once a server whose configuration lies outside its data directory has been examined. It needs level 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) files: Option<ConfigurationFiles>,
+    /// The directories in which a Redis copy has kept its files (R24). Only a controller at level 8 reports any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_files: Vec<String>,
 }
 
 /// A reason why a complete copy could not serve clients. It never changes the in-sync set.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopyId, Group};
+use super::{CopyId, Group, StreamEnd};
 use crate::engine::placement::{accepts, eligible, no_link, no_ping};
 use crate::engine::reason::Reason;
 use crate::engine::retry::is_over;
@@ -50,6 +50,12 @@ pub struct CopyHistory {
     /// From level 8 on: the port that clients used before the latest change, until the next seed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client_port: Option<u16>,
+    /// From level 8 on: the last Redis primary has written an append-only file (R23).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_durable: bool,
+    /// From level 8 on: the data that it had when it was promoted, if that is known (R24).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) promoted_with: Option<StreamEnd>,
 }
 
 /// The state of a database when its primary stopped gracefully (R18).
@@ -69,6 +75,8 @@ static NO_HISTORY: CopyHistory = CopyHistory {
     graceful_stop: None,
     adopted: BTreeSet::new(),
     client_port: None,
+    is_durable: false,
+    promoted_with: None,
 };
 
 /// How long a stopping copy waits for others. After a failure, it waits only briefly.

@@ -1,7 +1,7 @@
 //! Replicated resources: which copies are in sync, and which one is the primary. From level 3 on.
 //!
 //! The invariant (I7) is that a promoted copy has every acknowledged write. docs/internals/replication.md states the rules
-//! R1 to R21 that the comments refer to. It may use `model`, `scheduling` and `lifecycle`.
+//! R1 to R24 that the comments refer to. It may use `model`, `scheduling` and `lifecycle`.
 //!
 //! - This file: the stored state, and which copies may be promoted. `engine::apply::replication` changes it.
 //! - `orders`: what an agent asks of its copy. `observation`: what the copy reports.
@@ -9,10 +9,11 @@
 //! - `guidance`: further input for a controller. `details`: its further reports. `warnings`: the risks that follow from them.
 //! - `history`: the facts that outlast a primary. `clients`: whether clients could reach a copy.
 //! - `adoption`: copies that were moved to another disk, and standbys that pkgctl has not made.
-//! - `redis`: the order of Redis copies by their data.
+//! - `redis`: the order of Redis copies by their data. `completeness`: which of them may be promoted at all.
 
 mod adoption;
 mod clients;
+mod completeness;
 mod details;
 mod files;
 mod guidance;
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 pub use self::adoption::Adoption;
 pub(crate) use self::adoption::{AdoptionKind, adoption_advice};
 pub(crate) use self::clients::client_addresses;
+pub(crate) use self::completeness::Gap;
 pub use self::details::Details;
 pub(crate) use self::details::{SLOT_PREFIX, Shortfall, WalEnd, slot_name};
 pub(crate) use self::files::{ConfigurationFiles, FileComparison, FileDifferences};
@@ -298,6 +300,8 @@ impl<'s> Group<'s> {
             (SyncState::Stale, _) => "has no current copy of the data",
             (SyncState::Joining, ReplicationMode::Sync) => "has a copy that is not in sync yet",
             (_, ReplicationMode::Sync) if self.is_replaced(node, content) => "has lost its in-sync copy of the data",
+            _ if let Some(why) = self.gap_refusal(node) => return Some(why),
+            _ if self.is_replaced(node, content) && self.history().is_durable => return self.recovery_refusal(node),
             (_, ReplicationMode::Async) if self.is_replaced(node, content) && self.has_better_copy(node) => {
                 "has a copy that restarted and may have lost data, so another node's copy is preferred"
             }
@@ -318,7 +322,7 @@ impl<'s> Group<'s> {
             !self.is_replaced(other, self.content(other))
                 || (self.copy(other).state == SyncState::InSync && !self.is_emptier(other, node))
         };
-        self.members().any(|other| other != node && self.is_up(other) && is_better(other))
+        self.members().any(|other| other != node && self.is_up(other) && self.gap(other).is_none() && is_better(other))
     }
 
     /// Whether a replica may have kept running with data that a restart loses (R14). A primary dies with its lease.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::completeness::Acknowledgements;
 use super::{
     Binding, Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState,
     UNKNOWN_POSITION,
@@ -30,6 +31,7 @@ const JOIN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Dura
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
     progress: BTreeMap<CopyId, Progress>,
+    acknowledgements: Acknowledgements,
     progress_reported: Option<VoterTime>,
     activity_reported: Option<VoterTime>,
     /// When this copy was last a member, under which claim, and the pause before it joins again.
@@ -71,6 +73,7 @@ impl Monitor {
             Some(positions) if is_primary && seen.role == Role::Primary => self.lead(group, me, seen, positions, now),
             Some(_) | None => {
                 self.progress.clear();
+                self.acknowledgements = Acknowledgements::default();
                 let seed = || {
                     let is_new = group.manages_files && !group.is_seeded() && group.is_new();
                     let is_due = is_new
@@ -135,6 +138,13 @@ impl Monitor {
                 && group.can_spare(node)
             {
                 return Some(Change::Drop { node, is_unfit: false, why });
+            }
+        }
+        if group.tracks_replicas() {
+            self.acknowledgements.record(group, seen.readings, positions, now);
+            let mut replicas = group.listed().filter(|node| *node != me);
+            if let Some(change) = replicas.find_map(|node| self.acknowledgements.change(group, node)) {
+                return Some(change);
             }
         }
         if group.redis().is_some() {
@@ -240,6 +250,10 @@ impl Monitor {
 
     /// Brings a stale copy back.
     fn follow(&mut self, group: Group<'_>, me: NodeId, seen: &Observation, now: VoterTime) -> Option<Change> {
+        // Only that primary can tell when the copy has caught up (R22).
+        if group.tracks_replicas() {
+            return None;
+        }
         let primary = group.primary().filter(|claim| claim.node != me)?;
         let copy = group.copy(me);
         if copy.state != SyncState::Stale {

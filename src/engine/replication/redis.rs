@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::view::byte_count;
-use super::{Content, CopyId, Group, Replica, Role, SyncState, Warning, client_addresses};
+use super::{Content, CopyId, Gap, Group, Replica, Role, SyncState, Warning, client_addresses};
 use crate::engine::{LogIndex, NodeId};
 use crate::package::kind::{RedisResource, Replicated};
 
@@ -29,6 +29,14 @@ pub(crate) struct RedisDetails {
     /// An address of the package on which the server does not listen. It needs level 8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unbound: Option<IpAddr>,
+    /// Whether the server writes an append-only file. This and the following fields are set only if it was started to protect its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub appends: Option<bool>,
+    /// It has loaded all the data of the previous server.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovered: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap: Option<Gap>,
 }
 
 /// Whether the server can write its data to disk.
@@ -79,6 +87,15 @@ pub(crate) struct RedisGuidance {
     /// The floating IPs at which clients expect the server.
     #[serde(default)]
     pub client_addresses: Vec<IpAddr>,
+    /// A server that starts must write an append-only file, and follow R22 to R24.
+    #[serde(default)]
+    pub protects_data: bool,
+    /// The copies that are stale, whose acknowledgements show when they have caught up.
+    #[serde(default)]
+    pub stale_replicas: Vec<(CopyId, SocketAddr)>,
+    /// The latest claim, and the data that its copy had then.
+    #[serde(default)]
+    pub promotion: Option<(LogIndex, StreamEnd)>,
 }
 
 impl<'s> Group<'s> {
@@ -93,12 +110,17 @@ impl<'s> Group<'s> {
         let is_persistent = self.redis()?.persistent;
         let others = self.members().filter(|node| *node != me);
         let replicas = others.filter_map(|node| Some((self.copy(node).id?, self.server_address(node)?))).collect();
-        let address = self.state.nodes.get(&me)?.address.ip();
+        let stale = self.listed().filter(|node| self.copy(*node).state == SyncState::Stale);
+        let stale_replicas =
+            stale.filter_map(|node| Some((self.content(node).id()?, self.server_address(node)?))).collect();
         Some(RedisGuidance {
-            address,
+            address: self.state.nodes.get(&me)?.address.ip(),
             is_persistent,
             replicas,
             client_addresses: client_addresses(&self.entry.definition),
+            protects_data: self.protects_data(),
+            stale_replicas,
+            promotion: self.stored.claim.map(|claim| claim.index).zip(self.history().promoted_with),
         })
     }
 
@@ -110,7 +132,7 @@ impl<'s> Group<'s> {
         self.details(node)?.redis?.data
     }
 
-    fn stream_end(self, node: NodeId) -> Option<StreamEnd> {
+    pub(crate) fn stream_end(self, node: NodeId) -> Option<StreamEnd> {
         self.holdings(node)?.end
     }
 
@@ -119,7 +141,7 @@ impl<'s> Group<'s> {
         self.copy(node).state != SyncState::Stale && !self.is_replaced(node, self.content(node))
     }
 
-    fn was_last_primary(self, node: NodeId) -> bool {
+    pub(super) fn was_last_primary(self, node: NodeId) -> bool {
         self.stored.claim.is_some_and(|claim| claim.node == node)
     }
 
@@ -136,7 +158,7 @@ impl<'s> Group<'s> {
     }
 
     /// The other intact copies on nodes that are up.
-    fn intact_rivals(self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'s> {
+    pub(super) fn intact_rivals(self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'s> {
         self.members().filter(move |other| *other != node && self.is_up(*other) && self.is_intact(*other))
     }
 

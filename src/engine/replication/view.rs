@@ -43,6 +43,9 @@ pub struct ReplicaView {
     /// Risks that `doctor` reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// The directories in which a Redis copy has kept data that a primary may have lacked, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
     /// Set for a PostgreSQL replica whose configuration lies outside its data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) configuration_files: Option<FileComparison>,
@@ -166,7 +169,7 @@ impl Group<'_> {
             _ if self.was_stale(id) || self.has_outside_writes(id) => ReplicaStatus::Stale,
             _ if !self.is_seeded() => ReplicaStatus::Unseeded,
             _ if self.is_foreign(id, content) && !is_being_replaced => ReplicaStatus::Foreign,
-            _ if self.is_replaced(id, content) => ReplicaStatus::Stale,
+            _ if self.is_replaced(id, content) || self.gap_refusal(id).is_some() => ReplicaStatus::Stale,
             (SyncState::Stale, _) if self.is_follower(id) && report.is_some_and(|it| it.is_following) => {
                 ReplicaStatus::Following
             }
@@ -196,6 +199,11 @@ impl Group<'_> {
         let details = report.and(self.details(id));
         let stuck = details.is_some_and(|details| details.is_stuck);
         let loaded = details.map_or(0, |details| details.configuration);
+        let mut warnings = Vec::new();
+        if report.is_some() {
+            warnings.extend(self.warnings(id));
+            warnings.extend(self.unprotected_warning(id));
+        }
         Some(ReplicaView {
             stuck,
             follower: self.is_follower(id),
@@ -203,7 +211,8 @@ impl Group<'_> {
                 && self.database().is_some_and(|it| it.configuration.checksum() != loaded),
             pending_restart: details.map_or_default(|details| details.pending_restart.clone()),
             lost_slots: self.lost_slots(id),
-            warnings: report.map_or_default(|_| self.warnings(id)),
+            warnings,
+            kept: self.details(id).map_or_default(|details| details.kept_files.clone()),
             configuration_files: self.compare_files(id),
             role,
             status,

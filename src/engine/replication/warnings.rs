@@ -74,6 +74,7 @@ impl<'s> Group<'s> {
         warnings.extend(details.kept.iter().map(|directory| kept_directory(directory)));
         warnings.extend(self.overwritten_primary(node));
         warnings.extend(self.save_warning(node));
+        warnings.extend(self.gap_warning(node));
         warnings.extend(self.broken_link(node));
         // A follower is never promoted, so its settings may differ.
         if !self.is_follower(node)

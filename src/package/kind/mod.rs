@@ -100,6 +100,7 @@ pub(crate) use self::postgresql::{
     Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, VERSION_KEY, VERSION_MIN,
 };
 pub use self::program::ProgramResource;
+pub(crate) use self::redis::RUNNING_SERVER_KEY;
 pub use self::redis::RedisResource;
 pub use self::references::{Given, Named};
 pub use self::replicated::{Promotable, Replicated, ReplicationMode};

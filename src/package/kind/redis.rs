@@ -12,6 +12,9 @@ use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::{Millis, Thing};
 
+/// The key of the finding about a server that a takeover would miss.
+pub(crate) const RUNNING_SERVER_KEY: &str = "port";
+
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
     word: "redis",
@@ -33,10 +36,16 @@ pub static SCHEMA: Schema = Schema {
             "the server's user; the default is `valkey` if the name of `config` begins with `valkey`",
         ),
         Field::new(
+            "cache",
+            "true or false",
+            "`false`",
+            "the data may be lost: pkgctl turns on no append-only file, and promotes an incomplete copy rather than wait",
+        ),
+        Field::new(
             "persistent",
             "true or false",
             "`false`",
-            "a primary that has crashed waits only briefly for an unreachable replica before it serves again; \
+            "the crashed primary of a cache waits only briefly for an unreachable replica before it serves again; \
              needs `appendonly yes`",
         )
         .live(),
@@ -63,6 +72,8 @@ pub struct RedisResource {
     pub(crate) persistent: bool,
     pub(crate) restarts: u32,
     pub(crate) restart_window: Millis,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cache: bool,
 }
 
 impl RedisResource {
@@ -95,6 +106,9 @@ impl Spec for RedisResource {
             ("user", self.user.as_str().into()),
             ("persistent", self.persistent.into()),
         ];
+        if self.cache {
+            values.push(("cache", true.into()));
+        }
         values.extend(restart_values(self.restarts, self.restart_window));
         values
     }
@@ -124,11 +138,12 @@ pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<RedisRes
     let server = file(keys, "server", SERVER, report).unwrap_or_else(|| format!("/usr/bin/{product}-server"));
     let user = keys.text("user", "user = \"redis\"", report).map_or(product, |given| given.get_ref().trim());
     let persistent = keys.truth("persistent", false, report);
+    let cache = keys.truth("cache", false, report);
     // A restarted server may have lost data that a replica still has.
     let restarts = keys.number("restarts", 0, 0..=RESTARTS_MAX, report);
     let window = RESTART_WINDOW_MIN..=RESTART_WINDOW_MAX;
     let restart_window = keys.duration("restart_window", RESTART_WINDOW_DEFAULT, window, report);
-    Some(RedisResource { config: config?, server, user: user.to_owned(), persistent, restarts, restart_window })
+    Some(RedisResource { config: config?, server, user: user.to_owned(), persistent, restarts, restart_window, cache })
 }
 
 fn file(keys: &Keys<'_>, key: &str, example: &str, report: &mut Diagnostics) -> Option<String> {

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use super::connection::{Endpoint, Login};
 
 const INCLUDE_DEPTH_MAX: usize = 16;
+const SNAPSHOT_DEFAULT: &str = "dump.rdb";
 const PORT_DEFAULT: u16 = 6379;
 /// The interval of a primary's pings in seconds, unless the file sets one. Redis's own 10 s would hide a broken link.
 const PING_PERIOD_DEFAULT: u64 = 1;
@@ -28,6 +29,8 @@ const ALIASES: [(&str, &str); 4] = [
 #[derive(Default)]
 pub(super) struct Config {
     directives: BTreeMap<String, Vec<String>>,
+    /// The directives that pkgctl has added, which the server gets after the file.
+    added: BTreeMap<&'static str, String>,
 }
 
 /// An argument of `bind`.
@@ -94,6 +97,24 @@ impl Config {
         Ok(())
     }
 
+    /// Overrides the file for the next start.
+    pub(super) fn add(&mut self, name: &'static str, value: &str) {
+        self.directives.insert(name.to_owned(), vec![value.to_owned()]);
+        self.added.insert(name, value.to_owned());
+    }
+
+    /// Names the append-only files after the snapshot, if that has another name than the default. Several servers may then share
+    /// the directory, and only those that use append-only files already have distinct names for them.
+    pub(super) fn separate_append_only_files(&mut self) {
+        let Some(snapshot) = self.value("dbfilename").filter(|name| *name != SNAPSHOT_DEFAULT) else { return };
+        let file = format!("{snapshot}.aof").replace(char::is_whitespace, "_");
+        let directory = format!("{snapshot}.appendonlydir");
+        if !self.is_on("appendonly") || self.directory().join(&directory).exists() {
+            self.add("appendfilename", &file);
+            self.add("appenddirname", &directory);
+        }
+    }
+
     /// The first argument. An empty one unsets a directive.
     fn value(&self, name: &str) -> Option<&str> {
         self.directives.get(name)?.first().map(String::as_str).filter(|value| !value.is_empty())
@@ -125,7 +146,7 @@ impl Config {
     }
 
     pub(super) fn snapshot(&self) -> PathBuf {
-        self.directory().join(self.value("dbfilename").unwrap_or("dump.rdb"))
+        self.directory().join(self.value("dbfilename").unwrap_or(SNAPSHOT_DEFAULT))
     }
 
     /// Where Redis 6 kept its append-only file. Later releases still convert such a file.
@@ -244,6 +265,9 @@ impl Config {
             if let (None, Some(value)) = (self.value(name), value) {
                 let _ = writeln!(lines, "{name} {}", quote(value));
             }
+        }
+        for (name, value) in &self.added {
+            let _ = writeln!(lines, "{name} {}", quote(value));
         }
         lines
     }
@@ -380,6 +404,21 @@ pub(super) mod tests {
             ("bind 127.0.0.1 10.0.0.1", false),
         ] {
             assert_eq!(config(bind).listens_on("10.0.0.9".parse().unwrap()), listens, "{bind}");
+        }
+    }
+
+    #[test]
+    fn servers_that_share_a_directory_get_their_own_append_only_files() {
+        for (lines, directory) in [
+            ("dbfilename dump.rdb", "/none/appendonlydir"),
+            ("dbfilename jobs.rdb", "/none/jobs.rdb.appendonlydir"),
+            ("dbfilename jobs.rdb\nappendonly yes", "/none/appendonlydir"),
+        ] {
+            let mut config = config(&format!("dir /none\n{lines}"));
+            config.separate_append_only_files();
+            assert_eq!(config.append_only_directory(), Path::new(directory), "{lines}");
+            let passed = self::config(&format!("dir /none\n{}", config.overrides(NODE)));
+            assert_eq!(passed.append_only_directory(), Path::new(directory), "{lines}");
         }
     }
 

@@ -84,6 +84,15 @@ impl Connection {
         self.query(Cmd::new().arg(words), limit).await
     }
 
+    /// The value of a setting. None if the server denies `CONFIG`, as hardened ones do.
+    pub(super) async fn setting(&mut self, name: &str, limit: Duration) -> Result<Option<String>, Failure> {
+        match self.query::<(String, Vec<u8>)>(cmd("CONFIG").arg("GET").arg(name), limit).await {
+            Ok((_, value)) => Ok(Some(String::from_utf8_lossy_owned(value))),
+            Err(Failure::Rejected(_)) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
     /// Makes the server a replica of `primary`.
     pub(super) async fn follow(&mut self, primary: SocketAddr, limit: Duration) -> Result<(), Failure> {
         self.run(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()], limit).await

@@ -29,6 +29,7 @@ impl Redis {
             Ok(reading) => {
                 server.is_resynchronizing =
                     reading.is_loading || reading.upstream.is_some_and(|upstream| upstream.is_resynchronizing);
+                self.protect(&reading)?;
                 self.report_reading(&reading).await?;
                 Ok(Some(reading))
             }
@@ -90,11 +91,7 @@ impl Redis {
         if reading.upstream.is_none() {
             warnings.extend(refused_writes(reading, self.server()?.config.min_replicas()));
         }
-        // Redis turns the file off while it resynchronizes.
-        if self.is_persistent() && reading.append_only_file == AppendOnlyFile::Off && !reading.is_loading {
-            let what = "'persistent' is set, but Redis keeps no append-only file";
-            warnings.push(Warning::new(true, what, "restart the package, or remove 'persistent'"));
-        }
+        warnings.extend(self.missing_append_only_file(reading));
         let unbound = self.unbound_address()?;
         let mut details = self.shared.details.borrow_mut();
         details.warnings = warnings;
@@ -103,6 +100,22 @@ impl Redis {
         redis.saving = saving;
         redis.unbound = unbound;
         Ok(())
+    }
+
+    fn missing_append_only_file(&self, reading: &Reading) -> Option<Warning> {
+        let protection = self.server.as_ref()?.protection.as_ref();
+        // Redis turns the file off while it resynchronizes.
+        let is_resynchronizing = reading.is_loading || protection.is_some_and(|protection| protection.gap.is_some());
+        if reading.append_only_file != AppendOnlyFile::Off || is_resynchronizing {
+            return None;
+        }
+        if protection.is_some() {
+            let what = "Redis keeps no append-only file, so a crash would lose all writes since its last snapshot";
+            let remedy = "make sure that twice the size of the snapshot is free, and restart the package";
+            return Some(Warning::new(true, what, remedy));
+        }
+        let what = "'persistent' is set, but Redis keeps no append-only file";
+        self.is_persistent().then(|| Warning::new(true, what, "restart the package, or remove 'persistent'"))
     }
 
     /// A floating IP on which the server does not listen. The file cannot tell, because it may have changed since the start.

@@ -11,16 +11,23 @@
 //! | `Primary` | demotion | `Replica` |
 //! | `Replica`, `Primary` | the server exits or hangs | the controller exits |
 //!
-//! - `start`: starts and stops the server. `takeover`: stops one that pkgctl did not start. `stop_note`: what outlasts a stop.
+//! - `start`: starts and stops the server. `stop_note`, `note`: what outlasts a stop.
+//! - `takeover`: stops a server that pkgctl did not start. `other_servers`: finds one that a takeover would miss.
+//! - `append_only`: the files that a start loads. `protection`: gaps in the data. `kept`: files that would be overwritten.
 //! - `handover`: the demotion. `health`: the check of each pass.
 //! - `config`, `requirements`: the configuration file, and what it must satisfy.
 //! - `process`, `connection`, `reading`: the server's process, its control connection, and its state.
 
+mod append_only;
 mod config;
 mod connection;
 mod handover;
 mod health;
+mod kept;
+mod note;
+mod other_servers;
 mod process;
+mod protection;
 mod reading;
 mod requirements;
 mod start;
@@ -37,10 +44,12 @@ use tokio::time::sleep;
 use self::config::Config;
 use self::connection::{Connection, Failure};
 use self::process::Process;
+use self::protection::Protection;
 use self::reading::Reading;
 pub(super) use self::requirements::findings;
 use self::start::FailedStart;
 use self::stop_note::StopNote;
+use self::takeover::Takeover;
 use super::driver::{Driver, SOON, STEADY, Unhealthy, log, new_copy_id};
 use super::server::Shared;
 use crate::engine::replication::{
@@ -64,8 +73,8 @@ pub(super) struct Redis {
     shared: Rc<Shared>,
     server: Option<Server>,
     failed_start: Option<FailedStart>,
-    /// Another server has been told to shut down.
-    is_taking_over: bool,
+    /// Present once another server has been told to shut down.
+    takeover: Option<Takeover>,
     id: CopyId,
     /// The note of the last stop, until the data changes.
     restored: Option<StopNote>,
@@ -85,6 +94,8 @@ struct Server {
     is_resynchronizing: bool,
     /// The floating IPs on which it has been found to listen.
     bound: Vec<IpAddr>,
+    /// None for a cache, and for a server that was started below level 8.
+    protection: Option<Protection>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,7 +106,7 @@ enum Phase {
 }
 
 impl Server {
-    fn new(process: Process, connection: Connection, config: Config) -> Self {
+    fn new(process: Process, connection: Connection, config: Config, protection: Option<Protection>) -> Self {
         Self {
             process,
             connection,
@@ -104,6 +115,7 @@ impl Server {
             silences: 0,
             is_resynchronizing: false,
             bound: Vec::new(),
+            protection,
         }
     }
 }
@@ -121,7 +133,7 @@ impl Redis {
             shared,
             server: None,
             failed_start: None,
-            is_taking_over: false,
+            takeover: None,
             id: new_copy_id(),
             restored: None,
             claim: None,
@@ -155,6 +167,10 @@ impl Redis {
 
     fn report_holdings(&self, data: Option<Holdings>) {
         self.shared.details.borrow_mut().redis.get_or_insert_default().data = data;
+    }
+
+    fn report_recovered(&self, is_recovered: bool) {
+        self.shared.details.borrow_mut().redis.get_or_insert_default().is_recovered = is_recovered;
     }
 
     fn report_replica(&self, role: Role, following: Option<LogIndex>, activity: Option<String>) {
@@ -198,6 +214,9 @@ impl Redis {
             self.restored = None;
             self.claim = None;
             self.report_identity();
+        }
+        if let Some(upstream) = upstream {
+            self.keep_files(reading, upstream).await?;
         }
         let own_port = self.server()?.config.port();
         let primary = upstream.map_or(NO_PRIMARY, |it| SocketAddr::new(it.address, it.port.unwrap_or(own_port)));
@@ -271,7 +290,11 @@ impl Driver for Redis {
 
     async fn promote(&mut self, orders: &Orders) -> Result<()> {
         self.report_holdings(None);
-        self.server()?.phase = Phase::Primary;
+        let server = self.server()?;
+        server.phase = Phase::Primary;
+        if let Some(protection) = &mut server.protection {
+            protection.promoted();
+        }
         let promote = async |server: &mut Connection| server.run(&["REPLICAOF", "NO", "ONE"], COMMAND_WITHIN).await;
         self.retry_until(boot_now() + self.shared.timeout.get(), promote).await.map_err(unhealthy)?;
         // The revision is that of the claim, or a later one that precedes the next claim.
@@ -286,7 +309,10 @@ impl Driver for Redis {
             return Err(Unhealthy(why.to_owned()).into());
         }
         let guidance = self.guidance();
-        let replicas = guidance.iter().flat_map(|guidance| &guidance.redis).flat_map(|redis| &redis.replicas);
+        let replicas = guidance
+            .iter()
+            .flat_map(|guidance| &guidance.redis)
+            .flat_map(|redis| redis.replicas.iter().chain(&redis.stale_replicas));
         let followers = replicas.filter_map(|(id, address)| {
             let offset = *reading.replicas.get(&address.ip())?;
             Some((*id, Follower { flushed: offset, replayed: offset }))

@@ -26,6 +26,11 @@ pub(super) struct Reading {
     pub offset: u64,
     /// The offset that each synchronized replica has acknowledged.
     pub replicas: BTreeMap<IpAddr, u64>,
+    pub has_backlog: bool,
+    /// The bytes of snapshots and commands that primaries have sent.
+    pub received_bytes: u64,
+    /// On a replica, the commands of the primary that have failed. Its offset includes them.
+    pub rejected_commands: u64,
 }
 
 /// Whether the append-only files have all of the data.
@@ -84,6 +89,9 @@ impl Reading {
             upstream,
             history: u64::from_str_radix(fields.text("master_replid")?.get(..16)?, 16).ok()?,
             offset: fields.number("master_repl_offset")?,
+            has_backlog: fields.is("repl_backlog_active", "1"),
+            received_bytes: fields.number("total_net_repl_input_bytes").unwrap_or_default(),
+            rejected_commands: fields.number("unexpected_error_replies").unwrap_or_default(),
             replicas: fields
                 .numbered("slave")
                 .filter(|replica| replica.is("state", "online"))
@@ -95,6 +103,11 @@ impl Reading {
     /// Whether the server is a replica that has been told to follow this address.
     pub(super) fn is_replica_of(&self, primary: SocketAddr) -> bool {
         self.upstream.is_some_and(|upstream| upstream.address == Some(primary))
+    }
+
+    /// Whether the server is a replica whose link is up.
+    pub(super) fn is_linked(&self) -> bool {
+        self.upstream.is_some_and(|upstream| upstream.idle_seconds.is_some())
     }
 
     pub(super) fn stream_end(&self, claim: LogIndex) -> StreamEnd {
@@ -145,12 +158,17 @@ impl<'t> Fields<'t> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const COMMON: &str = "# Server\r\nconfig_file:/etc/redis/redis.conf\r\nconnected_clients:8\r\nmaxclients:10\r\n\
         loading:0\r\nrdb_last_bgsave_status:err\r\nmaster_replid:00000000000000ff28a0ae61c7ded74ba73db72c\r\n\
         master_repl_offset:900\r\ndb0:keys=2,expires=0\r\ndb11:keys=3,expires=1\r\n";
+
+    /// A reading with these further lines.
+    pub(in crate::replica::redis) fn reading(lines: &str) -> Reading {
+        Reading::parse(&format!("{COMMON}{lines}")).unwrap()
+    }
 
     #[test]
     fn a_primary_lists_only_its_synchronized_replicas() {

@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::unistd::Pid;
 
 use super::config::Config;
+use super::other_servers;
 use super::process::{self, Output, Process};
 use crate::engine::replication::client_addresses;
-use crate::package::kind::RedisResource;
+use crate::package::kind::{RUNNING_SERVER_KEY, RedisResource};
 use crate::package::{Finding, Package, ResourceName};
 use crate::replica::tool;
 use crate::resource::Credentials;
@@ -45,6 +47,8 @@ pub(super) enum Unmet {
     Renamed(&'static str),
     #[error("Redis does not listen on the package's address {0}")]
     NotBound(IpAddr),
+    #[error("a Redis that uses the data directory is running as process {process}, but does not listen on port {port}")]
+    OtherServer { process: Pid, port: u16 },
 }
 
 impl Unmet {
@@ -62,6 +66,11 @@ impl Unmet {
             Self::NotPersistent => format!("add that line to {file} and restart the package, or remove 'persistent'"),
             Self::Renamed(_) => format!("remove that `rename-command` from {file}, and restrict clients with an ACL"),
             Self::LoopbackOnly | Self::NotBound(_) => format!("add `bind * -::*` to {file}"),
+            Self::OtherServer { port, .. } => {
+                format!(
+                    "run `CONFIG SET port {port}` on it so that pkgctl can take it over, or stop it with `SHUTDOWN SAVE`"
+                )
+            }
             Self::Protected => format!("set `requirepass` in {file}, or give the ACL user `default` a password"),
         }
     }
@@ -70,6 +79,7 @@ impl Unmet {
         let key = match self {
             Self::Version(_) => "server",
             Self::NotPersistent => "persistent",
+            Self::OtherServer { .. } => RUNNING_SERVER_KEY,
             Self::Syntax(_)
             | Self::Tls
             | Self::Cluster
@@ -160,6 +170,10 @@ fn inspect(redis: &RedisResource, package: &Package) -> Result<Vec<Unmet>> {
     let mut unmet = Vec::from_iter(tasks.block_on(&runtime, test(redis, &credentials, &config))?);
     unmet.extend(tasks.block_on(&runtime, test_directory(redis, &credentials, &config))?);
     unmet.extend(unmet_by(&config, redis.persistent));
+    if !unmet.contains(&Unmet::Tls) {
+        let other = other_servers::unreachable(redis, &config);
+        unmet.extend(other.map(|process| Unmet::OtherServer { process, port: config.port() }));
+    }
     if package.nodes.len() > 1 {
         unmet.extend(unmet_for_replicas(&config));
     }

@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use super::append_only::{self, Start};
 use super::config::Config;
 use super::connection::{Connection, Failure};
 use super::process::{Output, Process};
+use super::protection::Protection;
 use super::reading::{AppendOnlyFile, Reading};
 use super::stop_note::StopNote;
 use super::takeover::Port;
 use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, Server, requirements};
 use crate::engine::BootTime;
 use crate::engine::replication::{Binding, Holdings, Orders};
-use crate::host::clock::{boot_now, wall_now};
+use crate::host::clock::boot_now;
 use crate::host::netlink::route::Route;
 use crate::replica::driver::{SOON, STEADY, log};
 
@@ -61,7 +63,11 @@ impl Redis {
         let config = Config::read(Path::new(&self.resource.config));
         self.restored = config.as_ref().ok().and_then(StopNote::read);
         self.report_identity();
-        let config = config?;
+        let mut config = config?;
+        if guidance.protects_data {
+            config.separate_append_only_files();
+            self.report_recovered(append_only::is_recoverable(&config, self.restored));
+        }
         self.shared.observe(|seen| seen.port = Some(config.port()));
         self.report_saved_holdings(orders);
 
@@ -75,11 +81,14 @@ impl Redis {
             return Ok(STEADY);
         }
         self.create_socket_directory(&config)?;
-        prepare_append_only_file(&config, self.restored)?;
+        let start =
+            Start { protects_data: guidance.protects_data, is_seed: orders.is_seed(), last_stop: self.restored };
+        let note = append_only::prepare(&mut config, start)?;
+        let protection = guidance.protects_data.then(|| Protection::new(note));
         let lines = config.overrides(guidance.address);
         let process =
             Process::start(&self.resource, &self.credentials, &lines, config.passwords(), Output::Log).await?;
-        self.server = Some(Server::new(process, Connection::new(endpoint), config));
+        self.server = Some(Server::new(process, Connection::new(endpoint), config, protection));
         self.set_activity(None);
         Ok(SOON)
     }
@@ -139,7 +148,9 @@ impl Redis {
         server.phase = Phase::Replica;
         if let Some(note) = self.restored.take_if(|note| note.keys != reading.keys) {
             log(&format!("the copy had {} keys when it stopped, but has loaded {}", note.keys, reading.keys));
+            self.report_recovered(false);
         }
+        self.protect(reading)?;
         self.id = self.restored.map_or(self.id, |note| note.id);
         self.report_identity();
         Ok(())
@@ -171,7 +182,16 @@ impl Redis {
         server.connection.run(&["CLIENT", "KILL", "TYPE", "replica"], FINAL_STATE_WITHIN).await.ok()?;
         let reading = server.connection.read(FINAL_STATE_WITHIN).await.ok()?;
         before.upstream?;
-        let is_append_only_file_current = reading.append_only_file == AppendOnlyFile::Current;
+        self.protect(&reading).ok()?;
+        let protection = self.server.as_ref()?.protection.as_ref();
+        if protection.is_some_and(|protection| protection.gap.is_some()) {
+            return None;
+        }
+        let is_append_only_file_current = match reading.append_only_file {
+            AppendOnlyFile::Current => true,
+            AppendOnlyFile::Rewriting => protection.is_some_and(|protection| protection.note.is_current),
+            AppendOnlyFile::Off | AppendOnlyFile::Failing => false,
+        };
         Some(StopNote { id: self.id, keys: reading.keys, is_append_only_file_current, end: self.stream_end(&reading) })
     }
 }
@@ -200,36 +220,6 @@ async fn test_permissions(connection: &mut Connection) -> Result<()> {
     Ok(())
 }
 
-/// With `appendonly yes`, Redis ignores its snapshot, even if that makes it start empty or with older data.
-fn prepare_append_only_file(config: &Config, last_stop: Option<StopNote>) -> Result<()> {
-    if !config.is_on("appendonly") || !config.snapshot().exists() {
-        return Ok(());
-    }
-    if last_stop.is_some_and(|note| !note.is_append_only_file_current) {
-        set_aside(&config.append_only_directory())?;
-        set_aside(&config.single_append_only_file())?;
-    }
-    if config.has_append_only_files() {
-        return Ok(());
-    }
-    // A snapshot is a valid beginning of an append-only file, and Redis never appends to the file that it converts.
-    fs::hard_link(config.snapshot(), config.single_append_only_file())
-        .context("cannot begin the append-only file with the snapshot")?;
-    log("began the append-only file with the snapshot");
-    Ok(())
-}
-
-/// Renames append-only files that may be outdated, if they exist.
-fn set_aside(path: &Path) -> Result<()> {
-    if !path.exists() {
-        return Ok(());
-    }
-    let aside = path.with_added_extension(format!("old-{}", wall_now().0 / 1000));
-    fs::rename(path, &aside).with_context(|| format!("cannot rename {}", path.display()))?;
-    log(&format!("{} may be older than the snapshot, and is kept as {}", path.display(), aside.display()));
-    Ok(())
-}
-
-fn inode(path: &Path) -> Option<u64> {
+pub(super) fn inode(path: &Path) -> Option<u64> {
     Some(fs::metadata(path).ok()?.ino())
 }

@@ -1,14 +1,13 @@
 //! The note that a graceful stop leaves beside the snapshot. It lets the next start continue as the same copy, whereas after a
 //! crash the data has an unknown age, and the copy counts as new (R14).
 
-use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
-use crate::atomic_file::{AtomicFile, PRIVATE, sync_parent};
+use super::note;
 use crate::engine::replication::{CopyId, StreamEnd};
 
 /// The state of a copy whose data was saved completely.
@@ -25,24 +24,16 @@ pub(super) struct StopNote {
 
 impl StopNote {
     pub(super) fn read(config: &Config) -> Option<Self> {
-        serde_json::from_slice(&fs::read(path(config)).ok()?).ok()
+        note::read(&path(config))
     }
 
     pub(super) fn write(&self, config: &Config) -> io::Result<()> {
-        let path = path(config);
-        let new = AtomicFile::new(&path, PRIVATE)?;
-        new.file().write_all(&serde_json::to_vec(self)?)?;
-        new.sync_and_commit()?;
-        sync_parent(&path)
+        note::write(&path(config), self)
     }
 
-    /// It must be gone for good before the data changes.
+    /// It must be gone permanently before the data changes.
     pub(super) fn remove(config: &Config) -> io::Result<()> {
-        let path = path(config);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| sync_parent(&path)),
-        }
+        note::remove(&path(config))
     }
 }
 

@@ -6,9 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
+use super::append_only::RunNote;
 use super::config::Config;
 use super::connection::{Connection, Endpoint, Failure};
 use super::reading::{AppendOnlyFile, Reading};
+use super::start::inode;
 use super::stop_note::StopNote;
 use super::{COMMAND_WITHIN, Redis};
 use crate::engine::replication::Orders;
@@ -21,16 +23,30 @@ pub(super) enum Port {
     InUse,
 }
 
+/// The state of the snapshot before the other server was told to save it.
+#[derive(Clone, Copy)]
+pub(super) struct Takeover {
+    snapshot_inode: Option<u64>,
+}
+
 impl Redis {
     /// One pass towards stopping another server that runs on the configuration file.
     pub(super) async fn take_over(&mut self, config: &Config, endpoint: &Endpoint, orders: &Orders) -> Result<Port> {
         let found = match self.find_other_server(endpoint).await {
             // The shutdown of an earlier pass is still in progress.
-            Err(error) if self.is_taking_over && error.is::<Failure>() => return Ok(Port::InUse),
+            Err(error) if self.takeover.is_some() && error.is::<Failure>() => return Ok(Port::InUse),
             found => found?,
         };
         let Some((mut other, reading)) = found else {
-            if std::mem::take(&mut self.is_taking_over) {
+            if let Some(takeover) = self.takeover {
+                // A save replaces the file.
+                if inode(&config.snapshot()) == takeover.snapshot_inode {
+                    bail!(
+                        "the former Redis has not saved its data as {}; move its snapshot there, or correct `dir` and `dbfilename`",
+                        config.snapshot().display()
+                    );
+                }
+                self.takeover = None;
                 keep_snapshot(config);
             }
             return Ok(Port::Free);
@@ -42,7 +58,7 @@ impl Redis {
             self.set_activity(Some("waiting to take over the running server".to_owned()));
             return Ok(Port::InUse);
         }
-        if orders.is_seed() && reading.upstream.is_some_and(|upstream| upstream.idle_seconds.is_some()) {
+        if orders.is_seed() && reading.is_linked() {
             bail!("the running Redis is a replica; halt the package, and seed it from the node of the primary");
         }
         if config.is_on("appendonly")
@@ -54,14 +70,17 @@ impl Redis {
                  appendonly yes` on it, and retry when that file is written"
             );
         }
+        check_snapshot_path(&mut other, config).await?;
+        // The notes describe a server that ran before this one.
         StopNote::remove(config)?;
+        RunNote::remove(config)?;
         self.set_activity(Some("saving the data of the running server".to_owned()));
-        self.is_taking_over = true;
+        self.takeover.get_or_insert(Takeover { snapshot_inode: inode(&config.snapshot()) });
         // A signal would save the data only if the server has `save` rules.
         match other.run(&["SHUTDOWN", "SAVE"], self.shared.timeout.get()).await {
             Ok(()) | Err(Failure::Disconnected) => Ok(Port::InUse),
             Err(failure) => {
-                self.is_taking_over = false;
+                self.takeover = None;
                 Err(failure).context("cannot stop the running Redis; save and stop it yourself")
             }
         }
@@ -91,6 +110,24 @@ impl Redis {
         let own = Path::new(&self.resource.config).canonicalize().ok();
         own.is_some() && Path::new(path).canonicalize().ok() == own
     }
+}
+
+/// Fails if the server would save its data where its successor does not look for it.
+async fn check_snapshot_path(server: &mut Connection, config: &Config) -> Result<()> {
+    let directory = server.setting("dir", COMMAND_WITHIN).await?;
+    let Some((directory, name)) = directory.zip(server.setting("dbfilename", COMMAND_WITHIN).await?) else {
+        return Ok(());
+    };
+    let expected = config.snapshot();
+    let is_same_directory = Path::new(&directory).canonicalize().ok() == config.directory().canonicalize().ok();
+    if !is_same_directory || expected.file_name().is_none_or(|expected| expected != name.as_str()) {
+        bail!(
+            "the running Redis saves its data as {directory}/{name}, but its configuration file names {}; correct `dir` and \
+             `dbfilename` in that file",
+            expected.display()
+        );
+    }
+    Ok(())
 }
 
 /// The data is overwritten unless this node is the seed, and the operator may have named the wrong one.

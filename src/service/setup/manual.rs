@@ -72,6 +72,7 @@ const FILES: &[(&str, &[u8])] = files![
     "docs/guides/production.md",
     "docs/guides/raft-stores.md",
     "docs/guides/readiness.md",
+    "docs/guides/redis-backup.md",
     "docs/guides/redis.md",
     "docs/guides/remote-access.md",
     "docs/guides/replace-node.md",

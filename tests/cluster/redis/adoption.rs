@@ -53,6 +53,28 @@ fn a_running_server_without_snapshots_is_taken_over_and_no_planned_step_loses_a_
 }
 
 #[lab]
+fn a_server_whose_file_was_edited_since_its_start_keeps_its_data() {
+    let Some(cache) = &Cache::cluster(REDIS, PAIR, "save \"\"") else { return };
+    let started = cache.run_server("n1", &["--port", "6380"]);
+    assert!(started.success(), "{started:?}");
+    let client = format!("redis-cli --no-auth-warning -a '{PASSWORD}' -p 6380");
+    on(&cache.bench, "n1", &format!("until {client} set origin n1 | grep -x OK; do sleep 0.1; done"));
+    expect(cache.init(&cache.definition(), ""), 0, "is stored");
+    for node in PAIR {
+        expect(cache.ctl(&format!("replica seed testpkg1 --from {node}")), 4, "does not listen on port 6379");
+    }
+
+    on(&cache.bench, "n1", &format!("{client} config set port 6379"));
+    cache.configure("n1", "dbfilename other.rdb");
+    expect(cache.ctl("replica seed testpkg1 --from n1 --no-wait"), 0, "");
+    cache.until_printed("replica status testpkg1", "correct `dir` and `dbfilename`");
+    assert_eq!(cache.client.query::<String>(cache.bench.lab.address("n1"), "GET origin").unwrap(), "n1");
+
+    cache.configure("n1", "");
+    assert_only_the_primary_accepts_writes(cache);
+}
+
+#[lab]
 fn a_package_with_the_ocf_agent_is_converted_without_losing_a_write() {
     let Some(cache) = &Cache::cluster(REDIS, PAIR, &format!("masterauth {PASSWORD}")) else { return };
     let agent = format!(

@@ -14,7 +14,7 @@ fn delete_snapshot(cache: &Cache, node: &str) {
 
 #[lab]
 fn a_primary_that_comes_back_empty_is_not_promoted_over_its_replica() {
-    let Some(cache) = &Cache::start(REDIS, PAIR, "save \"\"") else { return };
+    let Some(cache) = &Cache::start_volatile(REDIS, PAIR, "save \"\"") else { return };
 
     // Both crash, and only the replica has a snapshot.
     let saved = cache.until_received("n2");
@@ -43,7 +43,7 @@ fn a_primary_that_comes_back_empty_is_not_promoted_over_its_replica() {
 
 #[lab]
 fn a_failover_promotes_the_replica_with_the_most_data() {
-    let Some(cache) = &Cache::start(REDIS, &NODES, "") else { return };
+    let Some(cache) = &Cache::start_volatile(REDIS, &NODES, "") else { return };
     cache.filter_replication("n2", "drop");
     cache.until_written();
     let on_n3 = cache.until_received("n3");
@@ -59,6 +59,19 @@ fn a_failover_promotes_the_replica_with_the_most_data() {
     cache.assert_kept_up_to(on_n3);
     cache.bench.lab.power_on("n1").unwrap();
     assert_eq!(cache.until_replicated(), "n3");
+}
+
+#[lab]
+fn a_power_loss_of_all_nodes_loses_nothing_with_the_distributions_settings() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "appendonly no") else { return };
+    for node in NODES {
+        cache.bench.lab.power_off(node).unwrap();
+    }
+    for node in NODES {
+        cache.bench.lab.power_on(node).unwrap();
+    }
+    cache.bench.wait_for_all_nodes();
+    assert_eq!(cache.until_replicated(), "n1");
 }
 
 #[lab]

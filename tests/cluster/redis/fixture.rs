@@ -20,6 +20,11 @@ use crate::support::shell::on;
 
 pub const REDIS: &str = "/usr/bin/redis-server";
 pub const VALKEY: &str = "/opt/pkgctl-test-valkey/bin/valkey-server";
+pub const REDIS_8: &str = "/opt/pkgctl-test-redis/bin/redis-server";
+/// A link to the node's own server, for packages whose nodes have different ones.
+const OWN_SERVER: &str = "/run/cache/server";
+/// At the next boot, append-only files that were written after this file's time lose their end, as in a power loss.
+pub const UNSYNCED_SINCE: &str = "/run/cache/unsynced-since";
 pub const PAIR: &[&str] = &["n1", "n2"];
 pub const CONFIG: &str = "/run/cache/redis.conf";
 pub const DATA: &str = "/run/cache/data";
@@ -34,6 +39,10 @@ const SETUP: &str = r#"
 [ -d /run/cache ] || {
   mkdir /run/cache && mount --rbind "$1" /run/cache
   install -d -o redis -g redis /run/redis /run/cache/data /run/cache/log
+  if [ -e /run/cache/unsynced-since ]; then
+    find /run/cache/data/appendonlydir -name '*.incr.aof' -newer /run/cache/unsynced-since -exec truncate -s -20 {} +
+    rm /run/cache/unsynced-since
+  fi
 }
 shift
 exec "$@"
@@ -56,6 +65,14 @@ fn poll<T>(condition: impl FnMut() -> Option<T>) -> Option<T> {
     wait_until(PATIENCE, paced(Duration::from_millis(100), condition))
 }
 
+fn is_installed(server: &str) -> bool {
+    let exists = fs::exists(server).unwrap();
+    if !exists {
+        test_support::skip!("there is no {server} here; .ci/install installs it");
+    }
+    exists
+}
+
 /// The other node of [`PAIR`].
 pub fn other(node: &str) -> &'static str {
     if node == "n1" { "n2" } else { "n1" }
@@ -65,8 +82,7 @@ pub fn other(node: &str) -> &'static str {
 impl Cache {
     /// A cluster without a package. `lines` are added to each configuration file.
     pub fn cluster(server: &'static str, copies: &'static [&'static str], lines: &str) -> Option<Self> {
-        if !fs::exists(server).unwrap() {
-            test_support::skip!("there is no {server} here; .ci/install installs it");
+        if !is_installed(server) {
             return None;
         }
         if !nix::unistd::geteuid().is_root() {
@@ -87,6 +103,27 @@ impl Cache {
         for node in copies {
             cache.configure(node, lines);
         }
+        Some(cache)
+    }
+
+    /// Like [`Self::cluster`], with a server for each node of [`PAIR`].
+    pub fn with_servers(servers: [&'static str; 2]) -> Option<Self> {
+        if !is_installed(servers[1]) {
+            return None;
+        }
+        let mut cache = Self::cluster(servers[0], PAIR, "")?;
+        for (node, server) in PAIR.iter().zip(servers) {
+            std::os::unix::fs::symlink(server, cache.bench.lab.place(node).disk.join("cache/server")).unwrap();
+        }
+        cache.server = OWN_SERVER;
+        Some(cache)
+    }
+
+    /// Like [`Self::start`], with the key `cache`.
+    pub fn start_volatile(server: &'static str, copies: &'static [&'static str], lines: &str) -> Option<Self> {
+        let cache = Self::cluster(server, copies, lines)?;
+        expect(cache.init(&format!("{}cache = true\n", cache.definition()), ""), 0, "is stored");
+        cache.seed("n1");
         Some(cache)
     }
 
@@ -235,13 +272,17 @@ impl Cache {
         self.bench.until("writes are acknowledged", || self.writer.count() >= before + 5);
     }
 
+    /// The writer's keys on a node's server.
+    pub fn keys_on(&self, node: &str) -> RedisResult<BTreeSet<u64>> {
+        keys(&mut self.client.connect(self.bench.lab.address(node))?)
+    }
+
     /// Waits until a node has every write that was acknowledged before the call, and returns the latest of them.
     #[track_caller]
     pub fn until_received(&self, node: &str) -> u64 {
         let acknowledged = self.writer.acknowledged();
         self.bench.until(&format!("{node} has every write"), || {
-            let stored = self.client.connect(self.bench.lab.address(node)).and_then(|mut server| keys(&mut server));
-            stored.is_ok_and(|stored| stored.is_superset(&acknowledged))
+            self.keys_on(node).is_ok_and(|stored| stored.is_superset(&acknowledged))
         });
         acknowledged.last().copied().unwrap_or_default()
     }
@@ -261,9 +302,20 @@ impl Cache {
     /// lacks are no longer expected. Returns their number.
     #[track_caller]
     pub fn assert_kept_up_to(&self, key: u64) -> usize {
+        self.assert_none_lost_of(|lost| lost <= key)
+    }
+
+    /// Like [`Self::assert_kept_up_to`], for any set of writes.
+    #[track_caller]
+    pub fn assert_kept(&self, keys: &BTreeSet<u64>) -> usize {
+        self.assert_none_lost_of(|lost| keys.contains(&lost))
+    }
+
+    #[track_caller]
+    fn assert_none_lost_of(&self, must_be_kept: impl Fn(u64) -> bool) -> usize {
         self.until_written();
         let lost = poll(|| self.lost_writes()).expect("the primary lists its keys");
-        let forbidden = lost.range(..=key).count();
+        let forbidden = lost.iter().filter(|key| must_be_kept(**key)).count();
         assert_eq!(forbidden, 0, "{LOST}: keys from {:?} to {:?}", lost.first(), lost.last());
         self.writer.forget(&lost);
         lost.len()

@@ -1,4 +1,5 @@
-//! Planned steps while the replica is behind: a move keeps every acknowledged write, and `stop` reports what it loses.
+//! Planned steps while the replica is behind: a move keeps every acknowledged write, and the `stop` of a cache reports what
+//! it loses.
 
 use super::fixture::{Cache, PAIR, REDIS, VALKEY, other};
 use crate::support::commands::expect;
@@ -55,7 +56,7 @@ fn stop_behind_a_broken_link(cache: &Cache, primary: &str) {
 }
 
 fn a_move_loses_no_write_and_a_stop_reports_its_loss(server: &'static str) {
-    let Some(cache) = &Cache::start(server, PAIR, "") else { return };
+    let Some(cache) = &Cache::start_volatile(server, PAIR, "") else { return };
     let primary = move_behind_a_slow_link(cache);
     move_behind_a_broken_link(cache, primary);
     assert!(!cache.ctl("status testpkg1 --json").1.contains("writes_lost"));

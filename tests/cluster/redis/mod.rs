@@ -3,11 +3,13 @@
 
 mod adoption;
 mod client;
+mod completeness;
 mod configuration;
 mod failover;
 mod fixture;
 mod handover;
 mod health;
+mod judge;
 mod persistence;
 mod reachability;
 mod soak;

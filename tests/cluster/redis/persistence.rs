@@ -6,7 +6,7 @@ use crate::support::shell::on;
 
 #[lab]
 fn a_leftover_append_only_file_of_redis_6_does_not_replace_the_data() {
-    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    let Some(cache) = &Cache::start_volatile(REDIS, PAIR, "") else { return };
     cache.halt();
     for node in PAIR {
         let old_write = r"*3\r\n$3\r\nSET\r\n$3\r\nold\r\n$1\r\n1\r\n";
@@ -20,6 +20,20 @@ fn a_leftover_append_only_file_of_redis_6_does_not_replace_the_data() {
     cache.operate("run testpkg1");
     let primary = cache.until_replicated();
     on(&cache.bench, primary, &format!("grep -q old {DATA}/appendonly.aof.old-*"));
+}
+
+#[lab]
+fn a_halt_on_full_disks_loses_nothing() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    for node in PAIR {
+        on(&cache.bench, node, &format!("! cat /dev/zero >{DATA}/filler"));
+    }
+    cache.halt();
+    for node in PAIR {
+        on(&cache.bench, node, &format!("rm {DATA}/filler"));
+    }
+    cache.operate("run testpkg1");
+    cache.until_replicated();
 }
 
 #[lab]

@@ -21,7 +21,7 @@ fn assert_n2_cannot_serve(cache: &Cache, cause: &str) {
 
     cache.bench.lab.power_off("n1").unwrap();
     until_copy(&cache.bench, "n2", "primary", "source");
-    cache.bench.until("the package has started on n2", || cache.bench.package()["state"] == "running");
+    cache.bench.until("the package has started on n2", || cache.bench.package()["view"]["state"] == "running");
     assert!(cache.client.connect(floating_address(0)).is_err(), "a client is served");
     expect(cache.ctl("status testpkg1 --check"), 2, cause);
 

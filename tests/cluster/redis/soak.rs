@@ -86,7 +86,7 @@ fn take(cache: &Cache, step: Step, primary: &str) -> usize {
     0
 }
 
-fn number(variable: &str) -> Option<u64> {
+pub fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().unwrap())
 }
 
