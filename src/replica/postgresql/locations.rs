@@ -62,6 +62,34 @@ pub(super) fn links(data: &Path) -> Links {
     tablespaces.chain([WAL.to_owned()]).filter_map(link).collect_map()
 }
 
+/// The links that PostgreSQL creates, or replaces, when it first starts a backup. A tar backup has these instead of real ones.
+pub(super) fn mapped_links(data: &Path) -> Links {
+    if !data.join("backup_label").exists() {
+        return Links::new();
+    }
+    parse_tablespace_map(&fs::read(data.join("tablespace_map")).unwrap_or_default())
+}
+
+/// Each line has an OID, a space and a path. A backslash escapes the next byte.
+fn parse_tablespace_map(map: &[u8]) -> Links {
+    let mut links = Links::new();
+    let mut line = Vec::new();
+    let mut bytes = map.iter().copied();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => line.extend(bytes.next()),
+            b'\n' | b'\r' => {
+                if let Some((oid, path)) = String::from_utf8_lossy(&line).split_once(' ') {
+                    links.insert(format!("pg_tblspc/{oid}"), PathBuf::from(path));
+                }
+                line.clear();
+            }
+            _ => line.push(byte),
+        }
+    }
+    links
+}
+
 /// Records the locations, and the identities of new tablespaces. A server must have been running on the copy, or be about to.
 pub(super) fn remember(directory: &Directory, version: u32) -> Result<()> {
     let links = links(&directory.data);
@@ -108,13 +136,20 @@ fn database_has_relations(directory: &Path) -> bool {
 
 /// The directories in tablespaces that hold a database's relations, relative to the data directory.
 pub(super) fn databases_in_tablespaces(data: &Path, version: u32) -> Vec<String> {
+    databases_behind(&links(data), version).into_iter().map(|(relative, _)| relative).collect()
+}
+
+/// The directories behind `links` that hold a database's relations: each one's path in the data directory, and its real path.
+pub(super) fn databases_behind(links: &Links, version: u32) -> Vec<(String, PathBuf)> {
     let mut directories = Vec::new();
-    for (link, location) in links(data).into_iter().filter(|(link, _)| link != WAL) {
-        for name in contents(&link, &location, version) {
-            directories.extend(names(&location.join(&name)).iter().map(|database| format!("{link}/{name}/{database}")));
+    for (link, location) in links.iter().filter(|(link, _)| *link != WAL) {
+        for name in contents(link, location, version) {
+            for database in names(&location.join(&name)) {
+                directories.push((format!("{link}/{name}/{database}"), location.join(&name).join(database)));
+            }
         }
     }
-    directories.retain(|directory| database_has_relations(&data.join(directory)));
+    directories.retain(|(_, real)| database_has_relations(real));
     directories
 }
 
@@ -135,6 +170,7 @@ pub(super) fn defect(directory: &Directory, version: u32) -> Option<Defect> {
     }
     let known: Identities = directory.note(IDENTITIES).unwrap_or_default();
     let mut links = links(data);
+    links.extend(mapped_links(data));
     let wal = links.remove(WAL).unwrap_or_else(|| data.join(WAL));
     let mut entries = fs::read_dir(&wal).into_iter().flatten().flatten();
     // A backup may get its WAL from the archive.
@@ -256,6 +292,13 @@ fn relink(link: &Path, target: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tablespace_map_may_have_spaces_and_escapes() {
+        let links = parse_tablespace_map(b"1 /srv/a b\r\n2 /srv/c\\\nd\\\\e\n");
+        let found: Vec<_> = links.iter().map(|(link, path)| (link.as_str(), path.to_str().unwrap())).collect();
+        assert_eq!(found, [("pg_tblspc/1", "/srv/a b"), ("pg_tblspc/2", "/srv/c\nd\\e")]);
+    }
 
     #[test]
     fn an_emptied_or_restored_location_is_a_defect_until_the_original_returns() {

@@ -116,6 +116,62 @@ fn an_incomplete_restore_never_joins() {
     assert_eq!(pair.sql("n2", rows).as_deref(), Ok("3001"));
 }
 
+#[lab]
+fn a_tar_backup_joins_only_with_all_files_of_its_tablespace() {
+    const UNPACK: &str = "rm -rf main space; mkdir -m 700 main space
+        tar xf backup/base.tar -C main; tar xf backup/pg_wal.tar -C main/pg_wal";
+    const UNPACK_TABLESPACE: &str = "tar xf backup/[0-9]*.tar -C space";
+    let Some(pair) = Pair::new(HBA) else { return };
+    stop_copy(&pair, "n2");
+    pair.shell("n1", "mkdir space");
+    pair.sql("n1", "CREATE TABLESPACE space LOCATION '/run/database/space'").unwrap();
+    for table in ["idle", "written"] {
+        pair.sql("n1", &format!("CREATE TABLE {table} TABLESPACE space AS SELECT generate_series(1, 1000)")).unwrap();
+    }
+    pair.shell("n2", &base_backup(&pair, "--format=tar -D backup"));
+    // Replay creates this file again, so only the list from the adoption shows that it was missing.
+    pair.sql("n1", "INSERT INTO written VALUES (0)").unwrap();
+
+    pair.shell("n2", UNPACK);
+    expect(pair.ctl("replica adopt testpkg1 --node n2"), 4, "the tablespace /run/database/space is empty or missing");
+
+    let file = pair.sql("n1", "SELECT pg_relation_filepath('written')").unwrap();
+    let in_tablespace = file.splitn(3, '/').last().unwrap();
+    pair.shell("n2", &format!("{UNPACK_TABLESPACE}; rm space/{in_tablespace}"));
+    begin_adoption(&pair, "n2");
+    pair.until_reported("n2", "problem", &format!("{file} is missing or truncated"));
+    stop_copy(&pair, "n2");
+
+    pair.shell("n2", &format!("{UNPACK}; {UNPACK_TABLESPACE}"));
+    adopt_without_clone(&pair, "n2");
+    let rows = "SELECT count(*) FROM (TABLE idle UNION ALL TABLE written) all_rows";
+    assert_eq!(pair.sql("n2", rows).as_deref(), Ok("2001"));
+}
+
+#[lab]
+fn a_backup_may_lack_the_pages_of_a_gist_index_only_until_it_is_built() {
+    let Some(pair) = Pair::new(HBA) else { return };
+    stop_copy(&pair, "n2");
+    pair.sql("n1", "CREATE TABLE places AS SELECT generate_series(1, 1000) AS n").unwrap();
+    // Points are sorted first. Up to PostgreSQL 16, the pages of such a build keep the position 1.
+    pair.sql("n1", "CREATE INDEX built ON places USING gist (point(n, n))").unwrap();
+    pair.shell("n2", &base_backup(&pair, "-D backup"));
+    // A build that fails at its last row leaves the same files and catalog rows as one that is still running.
+    let build = "CREATE INDEX CONCURRENTLY ON places USING gist (int4range(n, n + 1 + 0 / (1000 - n)))";
+    let failure = pair.sql("n1", build).unwrap_err();
+    assert!(failure.contains("division by zero"), "{failure}");
+    pair.sql("n1", "CHECKPOINT").unwrap();
+
+    let file = pair.sql("n1", "SELECT pg_relation_filepath('built')").unwrap();
+    pair.shell("n2", &format!("{RESTORE}; truncate -s 8192 main/{file}"));
+    begin_adoption(&pair, "n2");
+    pair.until_reported("n2", "problem", &format!("{file} is missing or truncated"));
+    stop_copy(&pair, "n2");
+
+    pair.shell("n2", RESTORE);
+    adopt_without_clone(&pair, "n2");
+}
+
 /// The command that creates, replaces and removes files of the tables in `schema`.
 fn change_files(pair: &Pair, schema: &str) -> String {
     format!(

@@ -61,6 +61,19 @@ pub(super) async fn needed_files(
     Ok(suspects)
 }
 
+/// Whether the file `name` in `path` belongs to an index whose concurrent build is still running, or has failed.
+pub(super) async fn is_unbuilt_index(link: &mut Link, path: &str, name: &str) -> Result<bool> {
+    let Some(((tablespace, database), file)) = identify(path).zip(file_number(name)) else { return Ok(false) };
+    let select =
+        format!("SELECT indisready FROM pg_index WHERE indexrelid = pg_filenode_relation({tablespace}, '{file}')");
+    let is_ready = match find_access(link, tablespace, database, true).await? {
+        Access::Connected => link.execute(&select, QUICK).await?,
+        Access::Connect(name) => link.to_database(&name).execute(&select, QUICK).await?,
+        Access::Broken | Access::Unavailable => return Ok(false),
+    };
+    Ok(is_ready == "f")
+}
+
 /// Looks up a database by its OID. 0 stands for the shared catalogs, which every database can read.
 async fn find_access(link: &mut Link, tablespace: u32, database: u32, has_version: bool) -> Result<Access> {
     // `DROP DATABASE` sets the limit to -2 before it removes the files.

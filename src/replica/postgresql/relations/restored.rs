@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -15,12 +16,15 @@ use super::inventory::{directories, file_number};
 use crate::replica::postgresql::config::literal;
 use crate::replica::postgresql::directory::{Directory, names};
 use crate::replica::postgresql::installation::TOOL_LIMIT;
+use crate::replica::postgresql::locations::{databases_behind, mapped_links};
 use crate::replica::postgresql::sql::Link;
 
 /// The relations that have a first segment, by directory.
 pub(in crate::replica::postgresql) type FileNumbers = BTreeMap<String, BTreeSet<u32>>;
 
 const PAGE_BYTES: u64 = 8192;
+/// The WAL begins after its first segment, which has at least 1 MB. A page with a lower position has a placeholder.
+const FIRST_WAL_POSITION: u64 = 1 << 20;
 /// Each segment of a main fork, with its size. Unlogged tables, which have an init fork, are not replicated.
 const PRIMARY_FILES: &str = "WITH directories(directory) AS (
         SELECT 'global' UNION ALL SELECT 'base/' || name FROM pg_ls_dir('base', true, false) name WHERE name ~ '^[0-9]+$'
@@ -37,8 +41,15 @@ const PRIMARY_FILES: &str = "WITH directories(directory) AS (
 pub(in crate::replica::postgresql) fn list(directory: &Directory) -> Result<FileNumbers> {
     let data = &directory.data;
     let version = fs::read_to_string(data.join("PG_VERSION"))?.trim().parse()?;
-    let numbers = |path: &str| names(&data.join(path)).iter().filter_map(|name| name.parse().ok()).collect();
-    Ok(directories(data, version).map(|path| (path.clone(), numbers(&path))).collect())
+    let numbers = |real: &Path| names(real).iter().filter_map(|name| name.parse().ok()).collect();
+    let mut files = FileNumbers::new();
+    for path in directories(data, version) {
+        files.insert(path.clone(), numbers(&data.join(path)));
+    }
+    for (path, real) in databases_behind(&mapped_links(data), version) {
+        files.insert(path, numbers(&real));
+    }
+    Ok(files)
 }
 
 /// A file that `files` lacks, although it was created before the transaction `xid`.
@@ -103,7 +114,7 @@ pub(in crate::replica::postgresql) async fn find_missing_now(
     let mut suspects: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (path, size) in listing.split_whitespace().tuples() {
         let (directory, name) = path.rsplit_once('/').context("the primary has listed an invalid path")?;
-        if is_short(data, primary, path, size.parse()?, replayed).await? {
+        if is_short(data, primary, path, size.parse()?, 1..=replayed).await? {
             suspects.entry(directory).or_default().insert(name.to_owned());
         }
     }
@@ -111,8 +122,11 @@ pub(in crate::replica::postgresql) async fn find_missing_now(
     for (directory, names) in suspects {
         for name in catalog::needed_files(data, own, directory, &names, None).await? {
             let path = format!("{directory}/{name}");
+            // A GiST build gives its pages the position 1, and logs them later or, if it fails, never. They can keep that position
+            // once they are logged, so it counts for a finished index.
+            let first = if catalog::is_unbuilt_index(own, directory, &name).await? { FIRST_WAL_POSITION } else { 1 };
             // Replay may have created the file in the meantime.
-            if is_short(data, primary, &path, u64::MAX, replayed).await? {
+            if is_short(data, primary, &path, u64::MAX, first..=replayed).await? {
                 return Ok(Some(path));
             }
         }
@@ -121,8 +135,14 @@ pub(in crate::replica::postgresql) async fn find_missing_now(
 }
 
 /// A primary extends files with empty pages that no WAL describes, so a longer file proves nothing. The first extra page does, if
-/// a record that the copy has replayed has written it.
-async fn is_short(data: &Path, primary: &mut Link, path: &str, size_on_primary: u64, replayed: u64) -> Result<bool> {
+/// its position is among those that the copy has `replayed`.
+async fn is_short(
+    data: &Path,
+    primary: &mut Link,
+    path: &str,
+    size_on_primary: u64,
+    replayed: RangeInclusive<u64>,
+) -> Result<bool> {
     let is_first_segment = !path.rsplit('/').next().is_some_and(|name| name.contains('.'));
     let size = match fs::metadata(data.join(path)) {
         Ok(metadata) => metadata.len() / PAGE_BYTES * PAGE_BYTES,
@@ -134,7 +154,7 @@ async fn is_short(data: &Path, primary: &mut Link, path: &str, size_on_primary: 
     }
     let header = format!("SELECT encode(pg_read_binary_file(E{}, {size}, 8, true), 'hex')", literal(path));
     let header = hex::decode(primary.execute(&header, TOOL_LIMIT).await?)?;
-    Ok(page_position(&header).is_some_and(|position| 0 < position && position <= replayed))
+    Ok(page_position(&header).is_some_and(|position| replayed.contains(&position)))
 }
 
 /// The position of the last WAL record that has changed a page.
