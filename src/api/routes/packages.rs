@@ -16,6 +16,7 @@ use crate::api::misspelt::Suspect;
 use crate::api::types::{
     Changed, CheckRequest, Examined, NodeRequest, Owner, PackageDetail, PackageDetailJson, StopRequest, Stopped,
 };
+use crate::engine::apply::check_same_database;
 use crate::engine::command::StopScope;
 use crate::engine::containment::OwedStop;
 use crate::engine::event::{Event, EventKind};
@@ -64,6 +65,7 @@ pub(super) async fn define<D: Backend>(
 ) -> Answer<Defined> {
     let package = name(&given)?;
     let definition = checked(&package, request.definition)?;
+    backend.read(|state| check_same_database(state, &definition))?;
     super::replicas::check_configuration(&backend, &definition).await?;
     let replaces = request.replaces.or(options.replaces);
     if let Some(replaces) = replaces

@@ -203,7 +203,7 @@ async fn examine_until<D: Backend>(
     answers
 }
 
-/// Refuses changed `settings`, `hba` or `persistent` that the server of any node rejects, or does not finish checking.
+/// Refuses changed `settings`, `hba`, `bin` or `persistent` that the server of any node rejects, or does not finish checking.
 pub(super) async fn check_configuration<D: Backend>(backend: &D, new: &Package) -> Result<(), ApiError> {
     let is_changed = backend.read(|state| {
         let stored = state.packages.get(&new.name).and_then(|entry| Group::of(state, entry));
@@ -224,8 +224,9 @@ pub(super) async fn check_configuration<D: Backend>(backend: &D, new: &Package) 
 fn has_new_configuration(stored: Option<Group<'_>>, new: &Package) -> bool {
     match new.replicated().map(|(_, service)| service) {
         Some(Replicated::Postgresql(database)) => {
-            let old = stored.and_then(Group::database).map(|old| old.configuration.clone());
-            old.unwrap_or_default() != database.configuration
+            let old = stored.and_then(Group::database);
+            old.is_some_and(|old| old.bin() != database.bin())
+                || old.map_or_default(|old| old.configuration.clone()) != database.configuration
         }
         Some(Replicated::Redis(redis)) => {
             redis.persistent && stored.and_then(Group::redis).is_none_or(|old| !old.persistent)

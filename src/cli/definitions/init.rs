@@ -24,6 +24,7 @@ use crate::cli::print::{Out, when};
 use crate::config::FILE_LIMIT;
 use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
+use crate::package::kind::database_replacement;
 use crate::package::text::{changes_resources, interruption};
 use crate::package::{Package, PackageName, diff, parse, pasted, restart_needed};
 
@@ -254,6 +255,10 @@ fn check_update(
     }
     let will_restart = stored.view.owner.is_some() && !restarts.is_empty();
     if will_restart && !verb.restart {
+        // The cluster would refuse this even with --restart.
+        if let Some(why) = database_replacement(&stored.definition, definition) {
+            return Err(Failed::usage(format!("{why}; nothing was changed")));
+        }
         // Without rollouts, the owner restarts the whole package.
         let effect =
             if rollout.supported { interruption(&stored.definition, definition) } else { "restart it".to_owned() };

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use super::check_same_database;
 use crate::engine::command::Entry;
 use crate::engine::planner::Observations;
 use crate::engine::preflight::update_outage;
@@ -112,6 +113,7 @@ fn cycle(start: &Package, pending: &BTreeMap<&PackageName, &Package>) -> Option<
 }
 
 fn define(state: &mut State, definition: Package, force: bool) -> Result<(), String> {
+    check_same_database(state, &definition).map_err(|rejected| rejected.to_string())?;
     if !force && let Some(why) = update_outage(state, &Observations::default(), &definition) {
         return Err(format!("cannot update package '{}': {why}; use --force to update it anyway", definition.name));
     }

@@ -10,6 +10,7 @@ use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State, Token, wording};
 use crate::maps::CollectMap;
+use crate::package::kind::database_replacement;
 use crate::package::{NodeName, On, Package, PackageName};
 
 /// The revision of a package that does not exist.
@@ -26,6 +27,9 @@ pub(super) fn define(step: &mut Step, definition: &Package, replaces: Option<Log
     let current = stored.map_or(NO_REVISION, |entry| entry.revision);
     check_revision(name, current, replaces.unwrap_or(NO_REVISION))?;
     check_definition(step, definition)?;
+    if step.state.supports(Feature::FixedDatabaseLocation) {
+        check_same_database(step.state, definition)?;
+    }
     let baseline = rollout::baseline(step.state, name)?;
     store(step, definition);
     if let Some(baseline) = baseline {
@@ -40,6 +44,19 @@ fn check_revision(package: &PackageName, current: LogIndex, expected: LogIndex) 
         return Err(Rejected::RevisionMoved { package: package.clone(), current, expected });
     }
     Ok(())
+}
+
+/// Fails if the definition points a running package at another database. One that has never had a primary can still be corrected.
+///
+/// Below level 8, `apply` must accept such an entry, so those who propose a definition call this too.
+pub(crate) fn check_same_database(state: &State, new: &Package) -> Result<(), Rejected> {
+    let Some(entry) = state.packages.get(&new.name) else { return Ok(()) };
+    let is_running = entry.desired == Desired::Running || entry.owner.is_some() || !entry.every_node.is_empty();
+    let has_served = state.replication.get(&new.name).is_some_and(|stored| stored.claim.is_some());
+    match database_replacement(&entry.definition, new) {
+        Some(why) if is_running && has_served => Err(Rejected::Invalid(why)),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Stores a definition that has passed [`check_definition`]. This entry's index becomes its revision.

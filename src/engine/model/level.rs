@@ -229,6 +229,8 @@ features! {
     ClientAccess = EIGHTH,
     /// Redis servers write an append-only file, only a complete copy is promoted, and a resource can be a `cache`.
     CompleteCopies = EIGHTH,
+    /// An update cannot change the cluster or the data directory of a running PostgreSQL database.
+    FixedDatabaseLocation = EIGHTH,
 }
 
 impl State {
@@ -490,7 +492,7 @@ mod tests {
                 "RecoveryRecords ForcedCopyStops FileInventories StandbyAdoption ConfigurationFiles LinkChanges \
                  PowerOffTimes PairQueries",
             ),
-            (8, "ClientAccess CompleteCopies"),
+            (8, "ClientAccess CompleteCopies FixedDatabaseLocation"),
         ];
         let mut pinned = 0;
         for (number, names) in expected {

@@ -97,7 +97,8 @@ pub use self::ocf::OcfResource;
 pub use self::options::WithOptions;
 pub use self::postgresql::PostgresqlResource;
 pub(crate) use self::postgresql::{
-    Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, VERSION_KEY, VERSION_MIN,
+    Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, UPGRADE_GUIDE,
+    VERSION_KEY, VERSION_MIN, database_replacement,
 };
 pub use self::program::ProgramResource;
 pub(crate) use self::redis::RUNNING_SERVER_KEY;

@@ -1,6 +1,7 @@
 //! Kind `postgresql`: a database with a copy on every listed node, promoted on the owner.
 
 mod configuration;
+mod replacement;
 
 use std::ops::RangeInclusive;
 
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 pub(crate) use self::configuration::{Configuration, SCRAM_METHOD};
+pub(crate) use self::replacement::{UPGRADE_GUIDE, database_replacement};
 use super::options::COMPARE_FILES;
 use super::program::{RESTART_WINDOW_DEFAULT, RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, RESTARTS_MAX};
 use super::verbs::{RESTART_WINDOW, restart_values};

@@ -18,7 +18,8 @@ use super::trial::Trial;
 use super::wal::{Control, ControlState};
 use super::{RUN_DIRECTORY, become_user, locations, logins};
 use crate::package::kind::{
-    DELAY_KEY, DIRECTORY_KEY, HBA_KEY, PostgresqlResource, RESTORE_KEY, TARGET_KEY, VERSION_KEY, VERSION_MIN,
+    DELAY_KEY, DIRECTORY_KEY, HBA_KEY, PostgresqlResource, RESTORE_KEY, TARGET_KEY, UPGRADE_GUIDE, VERSION_KEY,
+    VERSION_MIN,
 };
 use crate::package::problem::quoted;
 use crate::package::{Finding, ResourceName};
@@ -82,6 +83,11 @@ impl Inspector<'_> {
             return Ok(());
         }
         let site = Installation::locate(self.database)?;
+        if let Some(running) = running_version(&site).filter(|running| *running != version) {
+            let what = format!("{bin} has PostgreSQL {version}, but the database is running with version {running}");
+            self.add("bin", what, &format!("for a major upgrade, follow {UPGRADE_GUIDE}")).wrong = true;
+            return Ok(());
+        }
         self.directories(&site);
         self.contents(&site);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -272,6 +278,14 @@ impl Inspector<'_> {
         }
         Ok(())
     }
+}
+
+/// The major version of a copy that pkgctl manages, while a server runs on it.
+fn running_version(site: &Installation) -> Option<u32> {
+    if site.directory.id().is_none() || !site.directory.is_in_use() {
+        return None;
+    }
+    fs::read_to_string(site.directory.data.join("PG_VERSION")).ok()?.trim().parse().ok()
 }
 
 fn listed(roles: &[String]) -> String {

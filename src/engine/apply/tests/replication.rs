@@ -138,6 +138,41 @@ fn the_last_copy_in_sync_cannot_be_removed_unlisted_or_overridden_silently() {
     assert!(orders(&log.state, &p1(), log.nodes[0]).unwrap().rebuild.is_some_and(|rebuild| rebuild.replace));
 }
 
+/// The database of [`Log::with_database`], with other keys in place of its `cluster`.
+fn located(keys: &str) -> Package {
+    let text = format!("name = 'p1'\nnodes = ['n1', 'n2']\n[[resource]]\nkind = 'postgresql'\n{keys}");
+    crate::package::parse("p1", &text).unwrap()
+}
+
+#[test]
+fn a_running_database_keeps_its_data_directory() {
+    let (mut log, _) = Log::with_replica(crate::engine::Level::EIGHTH);
+    for keys in ["cluster = '17/main'", "cluster = '15/next'", "data = '/srv/db'\nbin = '/usr/bin'"] {
+        let refusal = log.refused(log.redefinition(located(keys))).to_string();
+        assert!(refusal.contains("docs/guides/postgresql-upgrade.md"), "{refusal}");
+    }
+    let same =
+        located("data = '/var/lib/postgresql/15/main'\nbin = '/opt/15.9/bin'\nconfig = '/etc/postgresql/15/main'");
+    assert!(matches!(log.say(log.redefinition(same)), Reply::Revision(_)));
+}
+
+#[test]
+fn a_database_that_has_never_had_a_primary_can_get_another_cluster() {
+    let mut log = Log::with_database();
+    log.say(Command::RaiseLevel { to: crate::engine::Level::EIGHTH });
+    assert!(matches!(log.say(log.redefinition(located("cluster = '17/main'"))), Reply::Revision(_)));
+}
+
+#[test]
+fn below_level_8_another_cluster_is_refused_in_a_plan_but_replays() {
+    let (mut log, _) = Log::with_replica(crate::engine::Level::SEVENTH);
+    let new = located("cluster = '17/main'");
+    let batch = crate::engine::batch::Batch { define: vec![new.clone()], delete: Vec::new(), force: true };
+    let plan = crate::engine::batch::plan(log.state.clone(), &batch);
+    assert!(plan.problems[&p1()].contains("docs/guides/postgresql-upgrade.md"), "{plan:?}");
+    assert!(matches!(log.say(log.redefinition(new)), Reply::Revision(_)));
+}
+
 #[test]
 fn force_standalone_remembers_a_stale_copy() {
     for is_in_sync in [false, true] {
