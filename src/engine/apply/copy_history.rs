@@ -10,7 +10,7 @@ use crate::package::PackageName;
 pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, change: &Change) {
     let group = state.packages.get(package).and_then(|entry| Group::of(state, entry));
     let is_database = group.and_then(Group::database).is_some();
-    let protected = group.filter(|group| group.protects_data());
+    let protected = group.filter(|group| group.is_durable());
     let is_durable = protected.and_then(|group| group.appends(node)) == Some(true);
     let promoted_with = protected.and_then(|group| group.stream_end(node));
     state.change_copy_history(package, |history| match change {

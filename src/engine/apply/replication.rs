@@ -147,7 +147,7 @@ impl Draft<'_> {
         let has_served = group.stored.claim.is_some();
         let is_promotable = group.obstacle(node).is_none();
         // A start may prefer another Redis copy, and would ignore a snapshot that an operator has restored.
-        if is_promotable && has_served && group.protects_data() && !is_intact_primary && !accept_loss {
+        if is_promotable && has_served && group.is_durable() && !is_intact_primary && !accept_loss {
             return Err(format!(
                 "'{package}' already has data, and `pkgctl run {package}` starts it; to replace that data with the files on \
                  {name}, halt the package and add --accept-loss"

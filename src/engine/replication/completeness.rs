@@ -78,10 +78,13 @@ impl Acknowledgements {
         let first = Pursuit { goal: positions.current, waited: Duration::ZERO, was_in_time: false };
         for id in copies {
             let pursuit = self.replicas.entry(id).or_insert(first);
-            if positions.followers.get(&id).is_some_and(|follower| follower.flushed >= pursuit.goal) {
-                *pursuit = Pursuit { was_in_time: !pursuit.is_overdue(), ..first };
-            } else {
-                pursuit.waited += elapsed;
+            match positions.followers.get(&id) {
+                Some(follower) if follower.flushed >= pursuit.goal => {
+                    *pursuit = Pursuit { was_in_time: !pursuit.is_overdue(), ..first };
+                }
+                // It has closed its connection, so waiting would only add to the writes that it lacks.
+                None if pursuit.was_in_time => pursuit.waited = ACKNOWLEDGED_WITHIN,
+                Some(_) | None => pursuit.waited += elapsed,
             }
         }
     }
@@ -113,13 +116,13 @@ impl Acknowledgements {
 
 impl Group<'_> {
     /// Whether the package's Redis servers are to be started with an append-only file, and under these rules.
-    pub(crate) fn protects_data(self) -> bool {
+    pub(crate) fn is_durable(self) -> bool {
         self.state.supports(Feature::CompleteCopies) && self.redis().is_some_and(|redis| !redis.cache)
     }
 
     /// Whether the running primary decides which replicas are complete.
     pub(super) fn tracks_replicas(self) -> bool {
-        self.protects_data() && self.primary().is_some_and(|claim| self.appends(claim.node).is_some())
+        self.is_durable() && self.primary().is_some_and(|claim| self.appends(claim.node).is_some())
     }
 
     /// Whether the server writes an append-only file. None if it was not started under these rules.
@@ -146,7 +149,7 @@ impl Group<'_> {
     pub(super) fn recovery_refusal(self, node: NodeId) -> Option<String> {
         let why = if !self.was_last_primary(node) {
             "has restarted, and may lack writes"
-        } else if self.intact_rivals(node).any(|other| self.may_resume(other)) {
+        } else if self.intact_rivals(node).any(|other| !self.is_recovered(other) && self.may_resume(other)) {
             // A power loss drops the end of the file.
             "has restarted, so a replica that has kept running is preferred"
         } else if self.details(node)?.redis.is_some_and(|redis| redis.data.is_some() && !redis.is_recovered) {
@@ -157,18 +160,37 @@ impl Group<'_> {
         Some(why.to_owned())
     }
 
+    /// Whether the server has loaded all of its predecessor's data, and has neither led nor followed since.
+    fn is_recovered(self, node: NodeId) -> bool {
+        self.details(node).and_then(|details| details.redis).is_some_and(|redis| redis.is_recovered)
+    }
+
+    /// The last primary, if `node` has restarted too, and may have stopped before that primary's last writes (R23).
+    pub(super) fn possibly_newer_primary(self, node: NodeId) -> Option<NodeId> {
+        let primary = self.stored.claim?.node;
+        (primary != node && self.history().is_durable && self.is_recovered(node)).then_some(primary)
+    }
+
+    /// R23: why a replica that has restarted after a graceful stop does not succeed a primary that has crashed.
+    pub(super) fn older_files_refusal(self, node: NodeId) -> Option<String> {
+        let primary = self.possibly_newer_primary(node)?;
+        let has_returned = self.is_up(primary) && self.is_replaced(primary, self.content(primary));
+        (has_returned && self.is_recovered(primary))
+            .then(|| format!("has restarted, and may have older files than {}", self.state.name_of(primary)))
+    }
+
     /// Whether `node` runs the primary, and no replica could succeed it.
     pub(crate) fn is_only_complete_copy(self, node: NodeId) -> bool {
         self.tracks_replicas()
             && self.is_leading(node)
             && self.listed().count() > 1
-            && self.members().all(|other| other == node || self.obstacle(other).is_some())
+            && self.members().all(|other| other == node || !self.is_up(other) || self.obstacle(other).is_some())
     }
 
     /// A pair cannot record a broken link while its nodes are partitioned, so the replica of a takeover may lack any writes.
     pub(crate) fn possible_loss(self, node: NodeId) -> Option<String> {
         let primary = self.stored.claim?.node;
-        if !self.protects_data() || !self.state.two_node.on || primary == node || self.is_up(primary) {
+        if !self.is_durable() || !self.state.two_node.on || primary == node || self.is_up(primary) {
             return None;
         }
         let primary = self.state.name_of(primary);
@@ -189,7 +211,7 @@ impl Group<'_> {
 
     /// Explains a server that was started before the upgrade, or as a cache.
     pub(super) fn unprotected_warning(self, node: NodeId) -> Option<Warning> {
-        if !self.protects_data() || self.reported_role(node) == Role::Stopped || self.appends(node).is_some() {
+        if !self.is_durable() || self.reported_role(node) == Role::Stopped || self.appends(node).is_some() {
             return None;
         }
         let what =

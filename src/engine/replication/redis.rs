@@ -15,7 +15,7 @@ use crate::package::kind::{RedisResource, Replicated};
 
 /// How long a candidate waits for the offset of a copy that may hang (R19).
 const OFFSETS_WITHIN: Duration = Duration::from_secs(2);
-/// How long an empty candidate waits for a copy that may be restarting with data (R20).
+/// How long a candidate that has restarted waits for a copy that may be restarting with more data (R20, R23).
 const KEYS_WITHIN: Duration = Duration::from_secs(60);
 const SAVE_FAILS: &str = "Redis cannot save its data";
 
@@ -32,7 +32,7 @@ pub(crate) struct RedisDetails {
     /// Whether the server writes an append-only file. This and the following fields are set only if it was started to protect its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub appends: Option<bool>,
-    /// It has loaded all the data of the previous server.
+    /// It has loaded all the data of the previous server, and has neither led nor followed since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,7 +89,7 @@ pub(crate) struct RedisGuidance {
     pub client_addresses: Vec<IpAddr>,
     /// A server that starts must write an append-only file, and follow R22 to R24.
     #[serde(default)]
-    pub protects_data: bool,
+    pub is_durable: bool,
     /// The copies that are stale, whose acknowledgements show when they have caught up.
     #[serde(default)]
     pub stale_replicas: Vec<(CopyId, SocketAddr)>,
@@ -118,7 +118,7 @@ impl<'s> Group<'s> {
             is_persistent,
             replicas,
             client_addresses: client_addresses(&self.entry.definition),
-            protects_data: self.protects_data(),
+            is_durable: self.is_durable(),
             stale_replicas,
             promotion: self.stored.claim.map(|claim| claim.index).zip(self.history().promoted_with),
         })
@@ -177,6 +177,9 @@ impl<'s> Group<'s> {
         if self.primary().is_some() {
             return None;
         }
+        if let Some(why) = self.older_files_refusal(node) {
+            return Some(why);
+        }
         // R19. `may_resume` evaluates this rule for the rival; that ends, because `is_ahead` has no cycles.
         let better = self.intact_rivals(node).find(|other| self.is_ahead(*other, node) && self.may_resume(*other))?;
         Some(format!("lacks {} that {} has", self.missing_writes(node, better), self.state.name_of(better)))
@@ -205,6 +208,9 @@ impl<'s> Group<'s> {
                 |other: NodeId| self.is_up(other) && (self.runs_copy(other) || self.members().any(|it| it == other));
             let may_overwrite = !own.has_keys && self.listed().any(|other| will_report(other) && is_unknown(other));
             return may_overwrite.then_some(KEYS_WITHIN);
+        }
+        if self.possibly_newer_primary(me).is_some_and(is_unknown) {
+            return Some(KEYS_WITHIN);
         }
         let may_be_behind = self.stored.claim.is_some_and(|claim| claim.node != me)
             && self.intact_rivals(me).any(|other| is_unknown(other) && self.may_resume(other));

@@ -58,7 +58,7 @@ fn path(config: &Config) -> PathBuf {
 #[derive(Clone, Copy)]
 pub(super) struct Start {
     /// The server must be durable, whatever its configuration file says.
-    pub protects_data: bool,
+    pub is_durable: bool,
     /// An operator has chosen this copy, perhaps after restoring a snapshot.
     pub is_seed: bool,
     pub last_stop: Option<StopNote>,
@@ -79,7 +79,7 @@ pub(super) fn prepare(config: &mut Config, start: Start) -> Result<RunNote> {
         // pkgctl did not start the last server, or an earlier release did.
         (None, None) => config.is_on("appendonly"),
     };
-    if start.protects_data && ((are_files_current && config.has_append_only_files()) || has_space(config)?) {
+    if start.is_durable && ((are_files_current && config.has_append_only_files()) || has_space(config)?) {
         config.add("appendonly", "yes");
     }
     let appends = config.is_on("appendonly");
@@ -91,7 +91,7 @@ pub(super) fn prepare(config: &mut Config, start: Start) -> Result<RunNote> {
         begin_with_snapshot(config)?;
     }
     let note = RunNote { is_current: appends, followed: last_run.and_then(|run| run.followed) };
-    let recorded = if start.protects_data { note.write(config) } else { RunNote::remove(config) };
+    let recorded = if start.is_durable { note.write(config) } else { RunNote::remove(config) };
     recorded.context("cannot record whether the append-only file is in use")?;
     Ok(note)
 }
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
     use crate::engine::replication::CopyId;
 
-    const AFTER_A_CRASH: Start = Start { protects_data: true, is_seed: false, last_stop: None };
+    const AFTER_A_CRASH: Start = Start { is_durable: true, is_seed: false, last_stop: None };
 
     /// Starts on a snapshot and an append-only file, each of which contains its name. Returns the one that Redis would load.
     fn loaded(lines: &str, last_run: Option<bool>, start: Start) -> String {
@@ -176,7 +176,7 @@ mod tests {
     fn a_cache_or_a_server_without_space_starts_as_its_file_says() {
         let directory = tempfile::tempdir().unwrap();
         let mut config = config(&format!("dir {}", directory.path().display()));
-        assert!(!prepare(&mut config, Start { protects_data: false, ..AFTER_A_CRASH }).unwrap().is_current);
+        assert!(!prepare(&mut config, Start { is_durable: false, ..AFTER_A_CRASH }).unwrap().is_current);
         // A sparse file takes no space.
         let disk = statvfs(directory.path()).unwrap();
         fs::File::create(config.snapshot()).unwrap().set_len(disk.blocks() * disk.fragment_size()).unwrap();

@@ -75,6 +75,8 @@ pub(super) struct Redis {
     failed_start: Option<FailedStart>,
     /// Present once another server has been told to shut down.
     takeover: Option<Takeover>,
+    /// A failed start has already made this replica give up its append-only files.
+    has_distrusted_files: bool,
     id: CopyId,
     /// The note of the last stop, until the data changes.
     restored: Option<StopNote>,
@@ -134,6 +136,7 @@ impl Redis {
             server: None,
             failed_start: None,
             takeover: None,
+            has_distrusted_files: false,
             id: new_copy_id(),
             restored: None,
             claim: None,
@@ -198,6 +201,7 @@ impl Redis {
     fn enter_claim(&mut self, claim: LogIndex) {
         self.restored = None;
         self.claim = Some(claim);
+        self.report_recovered(false);
     }
 
     /// One pass of a replica that has answered.

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 
 use super::append_only::RunNote;
 use super::reading::{AppendOnlyFile, Reading};
-use super::{NO_PRIMARY, Redis, kept};
+use super::{COMMAND_WITHIN, NO_PRIMARY, Redis, kept};
 use crate::engine::LogIndex;
 use crate::engine::replication::{Gap, Upstream};
 use crate::host::clock::wall_now;
@@ -15,14 +15,24 @@ use crate::replica::driver::log;
 pub(super) struct Protection {
     pub note: RunNote,
     pub gap: Option<Gap>,
+    pub repair: Repair,
     previous: Option<Reading>,
     /// The latest claim for which the files have been kept, or did not have to be.
     examined: Option<LogIndex>,
 }
 
+/// After a partial write to a full disk, Redis truncates its append-only file, and continues at the old offset. That can leave a hole
+/// which prevents the next start, until the file is rewritten.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repair {
+    Unneeded,
+    Due,
+    Requested,
+}
+
 impl Protection {
     pub(super) fn new(note: RunNote) -> Self {
-        Self { note, gap: None, previous: None, examined: None }
+        Self { note, gap: None, repair: Repair::Unneeded, previous: None, examined: None }
     }
 
     /// A promoted copy is the source of the data, whatever it lacks.
@@ -41,6 +51,11 @@ impl Protection {
         } else if reading.is_linked() && self.gap == Some(Gap::Resynchronization) {
             self.gap = None;
         }
+        self.repair = match (reading.append_only_file, self.repair) {
+            (AppendOnlyFile::Failing, _) => Repair::Due,
+            (AppendOnlyFile::Off, _) | (AppendOnlyFile::Current, Repair::Requested) => Repair::Unneeded,
+            (_, repair) => repair,
+        };
         self.note.is_current = match reading.append_only_file {
             AppendOnlyFile::Off => false,
             // A file that is complete stays so during a routine rewrite, but not during the one after a resynchronization.
@@ -87,6 +102,21 @@ impl Redis {
         let redis = details.redis.get_or_insert_default();
         redis.appends = Some(reading.append_only_file != AppendOnlyFile::Off);
         redis.gap = gap;
+        Ok(())
+    }
+
+    /// Has the append-only file rewritten once Redis can write to it again.
+    pub(super) async fn repair_append_only_file(&mut self, reading: &Reading) -> Result<()> {
+        let server = self.server()?;
+        let Some(protection) = &mut server.protection else { return Ok(()) };
+        if protection.repair != Repair::Due || reading.append_only_file != AppendOnlyFile::Current {
+            return Ok(());
+        }
+        protection.repair = Repair::Requested;
+        match server.connection.run(&["BGREWRITEAOF"], COMMAND_WITHIN).await {
+            Ok(()) => log("rewriting the append-only file, because a write to it has failed"),
+            Err(failure) => log(&format!("cannot rewrite the append-only file after a failed write: {failure}")),
+        }
         Ok(())
     }
 

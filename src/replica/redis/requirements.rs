@@ -29,7 +29,7 @@ pub(super) enum Unmet {
     Version(u32),
     #[error("Redis rejects its configuration: {0}")]
     Syntax(String),
-    #[error("TLS between the copies is not supported")]
+    #[error("pkgctl and the replicas need a TCP port without TLS")]
     Tls,
     #[error("Redis Cluster is not supported")]
     Cluster,

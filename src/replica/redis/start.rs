@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::append_only::{self, Start};
+use super::append_only::{self, RunNote, Start};
 use super::config::Config;
 use super::connection::{Connection, Failure};
 use super::process::{Output, Process};
-use super::protection::Protection;
+use super::protection::{Protection, Repair};
 use super::reading::{AppendOnlyFile, Reading};
 use super::stop_note::StopNote;
 use super::takeover::Port;
@@ -64,7 +64,7 @@ impl Redis {
         self.restored = config.as_ref().ok().and_then(StopNote::read);
         self.report_identity();
         let mut config = config?;
-        if guidance.protects_data {
+        if guidance.is_durable {
             config.separate_append_only_files();
             self.report_recovered(append_only::is_recoverable(&config, self.restored));
         }
@@ -81,10 +81,9 @@ impl Redis {
             return Ok(STEADY);
         }
         self.create_socket_directory(&config)?;
-        let start =
-            Start { protects_data: guidance.protects_data, is_seed: orders.is_seed(), last_stop: self.restored };
+        let start = Start { is_durable: guidance.is_durable, is_seed: orders.is_seed(), last_stop: self.restored };
         let note = append_only::prepare(&mut config, start)?;
-        let protection = guidance.protects_data.then(|| Protection::new(note));
+        let protection = guidance.is_durable.then(|| Protection::new(note));
         let lines = config.overrides(guidance.address);
         let process =
             Process::start(&self.resource, &self.credentials, &lines, config.passwords(), Output::Log).await?;
@@ -113,7 +112,9 @@ impl Redis {
     async fn await_loading(&mut self, orders: &Orders) -> Result<Duration> {
         let server = self.server()?;
         if server.process.has_exited() {
-            bail!("Redis exited during its start: {}", server.process.last_output().await);
+            let output = server.process.last_output().await;
+            self.distrust_append_only_files(orders)?;
+            bail!("Redis exited during its start: {output}");
         }
         match server.connection.read(COMMAND_WITHIN).await {
             Ok(reading) if reading.is_loading => {
@@ -139,6 +140,16 @@ impl Redis {
             }
         }
         Ok(SOON)
+    }
+
+    /// The files may be damaged. A replica gets its data from the primary anyway, so its next start sets them aside.
+    fn distrust_append_only_files(&mut self, orders: &Orders) -> Result<()> {
+        let Some(server) = self.server.as_ref().filter(|server| server.protection.is_some()) else { return Ok(()) };
+        if orders.upstream.is_none() || std::mem::replace(&mut self.has_distrusted_files, true) {
+            return Ok(());
+        }
+        StopNote::remove(&server.config)?;
+        Ok(RunNote::default().write(&server.config)?)
     }
 
     async fn finish_start(&mut self, reading: &Reading) -> Result<()> {
@@ -188,6 +199,7 @@ impl Redis {
             return None;
         }
         let is_append_only_file_current = match reading.append_only_file {
+            _ if protection.is_some_and(|protection| protection.repair != Repair::Unneeded) => false,
             AppendOnlyFile::Current => true,
             AppendOnlyFile::Rewriting => protection.is_some_and(|protection| protection.note.is_current),
             AppendOnlyFile::Off | AppendOnlyFile::Failing => false,

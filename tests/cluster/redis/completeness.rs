@@ -115,3 +115,14 @@ fn a_lone_primary_loses_nothing_with_the_quorum_and_its_copies_are_shown_meanwhi
     cache.bench.lab.power_on("n3").unwrap();
     cache.assert_nothing_lost();
 }
+
+#[lab]
+fn a_replica_whose_append_only_file_is_damaged_sets_it_aside_and_follows_again() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    cache.operate("stop testpkg1 --node n2");
+    until_copy(&cache.bench, "n2", "stopped", "stale");
+    cache.bench.until("the replica has exited", || cache.process("n2").is_none());
+    on(&cache.bench, "n2", &format!("for file in {DATA}/appendonlydir/*.incr.aof; do echo damage >>$file; done"));
+    assert_eq!(cache.until_replicated(), "n1");
+    on(&cache.bench, "n2", &format!("grep -rq damage {DATA}/appendonlydir.old-*"));
+}

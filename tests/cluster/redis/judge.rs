@@ -161,7 +161,8 @@ impl Judge<'_> {
             self.on(node, &format!("nft delete table inet test; rm -f {DATA}/filler"));
             let _ = self.cache.client.query::<()>(self.cache.bench.lab.address(node), "BGSAVE SCHEDULE");
         }
-        self.cache.operate("run testpkg1 --no-wait");
+        // The session of a node that has just rebooted can still be its earlier one.
+        self.cache.bench.until("the package is told to run", || self.cache.ctl("run testpkg1 --no-wait").0 == 0);
         if self.needs_operator() {
             self.seed_the_copy_with_the_data();
         }

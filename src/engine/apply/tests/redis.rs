@@ -231,3 +231,21 @@ fn an_unbound_address_is_stored_only_from_level_8() {
     assert_eq!(details.clone().at_level(Level::SEVENTH).redis, Some(RedisDetails::default()));
     assert_eq!(details.clone().at_level(Level::EIGHTH), details);
 }
+
+#[test]
+fn a_replica_that_has_restarted_from_older_files_does_not_outrank_the_last_primary() {
+    let (mut log, token) = with_replicas();
+    let durable = RedisDetails { appends: Some(true), ..RedisDetails::default() };
+    describe(&mut log, 0, durable);
+    log.release(0, token, ReleaseOutcome::Stopped);
+    let recovered = RedisDetails { is_recovered: true, data: Some(Holdings { has_keys: true, end: None }), ..durable };
+    log.has_on_disk(0, content(10));
+    describe(&mut log, 0, recovered);
+    describe(&mut log, 1, recovered);
+    let (primary, replica) = (log.nodes[0], log.nodes[1]);
+    assert!(log.group().obstacle(primary).unwrap().contains("a replica that has kept running"));
+
+    describe(&mut log, 2, recovered);
+    assert_eq!(log.group().obstacle(primary), None);
+    assert_eq!(log.group().obstacle(replica).unwrap(), "has restarted, and may have older files than n1");
+}
