@@ -283,11 +283,8 @@ fn a_device_that_might_fence_the_wrong_machine_is_not_imported() {
 fn the_timeouts_of_a_promotable_clone_cover_promotion_and_demotion() {
     let timeouts = |wrapper: &str, given: &[(&str, &str)]| {
         let ops = given.iter().map(|(name, timeout)| format!("<op name=\"{name}\" timeout=\"{timeout}\"/>"));
-        let db = primitive(
-            "db",
-            "pacemaker:Stateful",
-            &format!("<operations>{}</operations>", ops.collect::<Vec<_>>().concat()),
-        );
+        let db =
+            primitive("db", "vendor:store", &format!("<operations>{}</operations>", ops.collect::<Vec<_>>().concat()));
         let imported = cib(&format!("<{wrapper} id=\"dbs\">{db}</{wrapper}>"), "");
         package(&imported, "dbs").lines().filter(|line| line.contains("_timeout")).collect::<Vec<_>>().join("; ")
     };
