@@ -13,7 +13,7 @@ use crate::engine::drift::FileTree;
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::level::ProgramVersion;
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::tuning::NodeMeasurement;
 use crate::engine::{LogIndex, NodeId};
 use crate::package::{Examination, Millis, Package, PackageName, ResourceName};
@@ -79,6 +79,8 @@ pub enum AgentRequest {
     TestGateways,
     /// Asks a pair's node whether it serves its packages although its state disk is stalled. Requires level 7.
     OutlastsStall,
+    /// Reads the lineage of the node's copy of a database. Releases before 0.8.0 refuse it.
+    Lineage(Box<Package>),
 }
 
 /// The response to an [`AgentRequest`].
@@ -115,4 +117,5 @@ pub enum AgentResponse {
     GatewaysTested(GatewayTest),
     /// Whether the node's state disk is stalled, and it owns packages that are all healthy.
     OutlastsStall(bool),
+    Lineage(Option<Lineage>),
 }

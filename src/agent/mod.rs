@@ -197,6 +197,7 @@ impl<P: Platform> Agent<P> {
                 let part = self.masked_journal(&package, window).await;
                 part.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Journal)
             }
+            Ok(AgentRequest::Lineage(package)) => AgentResponse::Lineage(self.platform.lineage(*package).await),
             Ok(AgentRequest::Adopt(adoption)) => {
                 let result = self.platform.adopt_copy(*adoption).await;
                 result.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Adopted)

@@ -15,7 +15,7 @@ use crate::engine::drift::FileTree;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
@@ -298,6 +298,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// Checks a package's prerequisites on this node.
     fn examine(&self, _package: Package) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }
+    }
+
+    /// Reads the lineage of this node's copy of a database.
+    fn lineage(&self, _package: Package) -> impl Future<Output = Option<Lineage>> + Send {
+        async { None }
     }
 
     /// Verifies this node's moved copy of a database, and returns its id.

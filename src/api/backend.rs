@@ -20,7 +20,7 @@ use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
 use crate::engine::redact::Redactor;
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
@@ -85,6 +85,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         _by: String,
     ) -> impl Future<Output = Result<LogIndex, BackendError>> + Send {
         async { Err(BackendError::Refused("this node cannot take over".to_owned())) }
+    }
+
+    /// The lineage of a node's copy of a database. None if the node cannot tell.
+    fn lineage(&self, _node: NodeId, _package: Package) -> impl Future<Output = Option<Lineage>> + Send {
+        async { None }
     }
 
     /// Has a node verify its moved copy of a database. Returns the copy's id, or the reason for the refusal.

@@ -219,6 +219,9 @@ pub struct NodeRequest {
 #[serde(deny_unknown_fields)]
 pub struct StopRequest {
     pub scope: StopScope,
+    /// Halt even if that discards unsaved data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// `POST /v1/packages/P/move`.

@@ -33,7 +33,7 @@ use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
 use crate::engine::output::quoted;
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
@@ -329,6 +329,10 @@ impl Platform for HostPlatform {
             tokio::join!(needs::examine(&package), needs::database::findings(&package), certificates);
         examination.findings.extend(database.into_iter().chain(certificates));
         examination
+    }
+
+    async fn lineage(&self, package: Package) -> Option<Lineage> {
+        needs::database::lineage(&package).await
     }
 
     async fn adopt_copy(&self, adoption: Adoption) -> Result<CopyId, String> {

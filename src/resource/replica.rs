@@ -15,6 +15,11 @@ use crate::package::{Check, Millis};
 pub(crate) const CONTROLLER: &str = "replica-controller";
 pub(crate) const ANCHOR: &str = "replica-anchor";
 pub(crate) const INSPECTOR: &str = "replica-inspector";
+/// The variables that ask the inspector for a package's findings, and for the lineage of its copy.
+pub(crate) const DEFINITION_VARIABLE: &str = "PKG_DEFINITION";
+pub(crate) const LINEAGE_VARIABLE: &str = "PKG_LINEAGE_OF";
+/// The inspector's time limit. It may read all WAL since the last checkpoint.
+pub(crate) const INSPECTION_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 /// The internal command that verifies a moved copy, and the variable with its input.
 pub(crate) const ADOPTER: &str = "replica-adopter";
 pub(crate) const ADOPTION_VARIABLE: &str = "PKG_ADOPTION";

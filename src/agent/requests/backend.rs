@@ -24,13 +24,13 @@ use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::level::ProgramVersion;
 use crate::engine::planner::{Note, outdated_members};
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{ProposeError, RaftStatus, ReadError, Watch};
-use crate::resource::replica::ADOPTION_WITHIN;
+use crate::resource::replica::{ADOPTION_WITHIN, INSPECTION_WITHIN};
 
 /// How long a write waits for a leader before it fails.
 const SUBMIT_WITHIN: Duration = Duration::from_secs(10);
@@ -61,6 +61,15 @@ impl<P: Platform> Backend for Agent<P> {
 
     async fn examine(&self, package: Package) -> Vec<Examined> {
         self.examined(package).await
+    }
+
+    async fn lineage(&self, node: NodeId, package: Package) -> Option<Lineage> {
+        if node == self.me {
+            return self.platform.lineage(package).await;
+        }
+        let answer = self.fencer.call_agent(node, &AgentRequest::Lineage(Box::new(package)), INSPECTION_WITHIN).await;
+        let Ok(AgentResponse::Lineage(lineage)) = answer else { return None };
+        lineage
     }
 
     async fn adopt_copy(&self, node: NodeId, adoption: Adoption) -> Result<CopyId, String> {
@@ -322,6 +331,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Log(_)
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
+            | AgentResponse::Lineage(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)
             | AgentResponse::Reloaded(_)

@@ -57,6 +57,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Log(_)
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
+            | AgentResponse::Lineage(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)
             | AgentResponse::Reloaded(_)

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use futures::future::join_all;
 
 use super::body::{Body, By, Freshness, PathName, QueryParams, name};
 use super::packages::change;
@@ -50,7 +51,15 @@ pub(super) async fn seed<D: Backend>(
         }
     };
     check_node(&backend, &package, &node, is_obstacle).await?;
-    check_running_servers(&backend, &package).await?;
+    if !has_served
+        && let Some(definition) = backend.read(|state| Some(state.packages.get(&package)?.definition.clone()))
+    {
+        // A second server would overwrite the files of one that the takeover misses.
+        check_redis(&backend, &definition, RUNNING_SERVER_KEY).await?;
+    }
+    if !has_served && !accept_loss {
+        compare_copies(&backend, &package, &node).await?;
+    }
     let password = random::datagram_key().into();
     submit(&backend, &given, &node, by, |node| Change::Seed { node, accept_loss, password }).await
 }
@@ -134,19 +143,42 @@ async fn check_node<D: Backend>(
     }
 }
 
-/// Refuses a seed if any node runs a Redis that its takeover would miss. A second server would overwrite its files.
-async fn check_running_servers<D: Backend>(backend: &D, package: &PackageName) -> Result<(), ApiError> {
-    let definition = backend.read(|state| {
-        let group = Group::of(state, state.packages.get(package)?)?;
-        (group.redis().is_some() && group.stored.claim.is_none()).then(|| group.entry.definition.clone())
-    });
-    let Some(definition) = definition else { return Ok(()) };
-    for answer in inspect(backend, &definition, |_| true).await {
-        if let Some(finding) = answer.findings.iter().find(|finding| finding.key == RUNNING_SERVER_KEY) {
+/// Refuses an operation on a Redis package if any node has the finding with this key.
+pub(super) async fn check_redis<D: Backend>(backend: &D, package: &Package, key: &str) -> Result<(), ApiError> {
+    if !matches!(package.replicated(), Some((_, Replicated::Redis(_)))) {
+        return Ok(());
+    }
+    for answer in inspect(backend, package, |_| true).await {
+        if let Some(finding) = answer.findings.iter().find(|finding| finding.key == key) {
             return Err(ApiError::conflict(format!(
                 "on {}, {}; nothing was changed",
                 answer.node,
                 finding.with_remedy()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a seed from `chosen` if a reachable copy may have writes that it lacks.
+async fn compare_copies<D: Backend>(backend: &D, package: &PackageName, chosen: &NodeName) -> Result<(), ApiError> {
+    let found = backend.read(|state| {
+        let group = Group::of(state, state.packages.get(package)?)?;
+        let is_comparable = group.manages_files || group.redis().is_some_and(|redis| !redis.cache);
+        let chosen = state.node_named(chosen).filter(|node| is_comparable && state.session_of(*node).is_some())?;
+        let others = group.listed().filter(|node| *node != chosen && state.session_of(*node).is_some());
+        let others: Vec<(NodeId, String)> = others.map(|node| (node, state.name_of(node))).collect();
+        Some((group.entry.definition.clone(), chosen, others))
+    });
+    let Some((definition, id, others)) = found else { return Ok(()) };
+    // The chosen copy is read last, because the others may be replicating it.
+    let lineages = join_all(others.iter().map(|(node, _)| backend.lineage(*node, definition.clone()))).await;
+    let Some(own) = backend.lineage(id, definition).await else { return Ok(()) };
+    for ((_, other), lineage) in others.iter().zip(lineages) {
+        if lineage.is_some_and(|lineage| own.may_lack_writes_of(&lineage)) {
+            return Err(ApiError::conflict(format!(
+                "the copy on {other} has data that {chosen} may lack; seed from {other}, or add --accept-loss to replace that \
+                 data; nothing was changed"
             )));
         }
     }

@@ -17,6 +17,7 @@ use crate::engine::preflight::{restart_outage, start_outage, update_outage};
 use crate::engine::rollout::{Progress, Target};
 use crate::engine::state::{Desired, PackageEntry, State as ClusterState};
 use crate::engine::{Command, Feature, LogIndex, Rejected};
+use crate::package::kind::PASSWORD_KEY;
 use crate::package::text::changes_resources;
 use crate::package::{NodeName, Package, PackageName, restart_needed};
 
@@ -39,10 +40,12 @@ pub(super) async fn restart<D: Backend>(
     })?;
     let restarted = backend.read(|state| affected(state, |entry| entry.definition.name == package));
     let warnings = outdated_units::warnings(&backend, &restarted).await;
-    if let Some(definition) = checked
-        && let Some(why) = outage(&backend, &definition, true, &by).await?
-    {
-        return Err(refusal("restart", &package, &why));
+    if let Some(definition) = checked {
+        // A replica that restarts with another password than the primary's cannot follow it.
+        super::replicas::check_redis(&backend, &definition, PASSWORD_KEY).await?;
+        if let Some(why) = outage(&backend, &definition, true, &by).await? {
+            return Err(refusal("restart", &package, &why));
+        }
     }
     let Json(changed) = change(&backend, Command::RestartPackage { package }, by).await?;
     Ok(Json(WithEffects { warnings, ..WithEffects::none(changed) }))

@@ -44,7 +44,7 @@ pub(in crate::cli) async fn halt_all(client: &Client, out: &Out, verb: &HaltComm
     undo.print(out);
     let packages: Vec<PackageName> = views.into_iter().map(|view| view.name).collect();
     tokio::select! {
-        result = several::halt_each(client, out, &packages, verb.no_wait, undo.to_json()) => return result,
+        result = several::halt_each(client, out, &packages, verb, undo.to_json()) => return result,
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }

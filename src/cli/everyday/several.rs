@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::run::{self, RunArgs, RunCommand};
-use super::stop::{self, Halt, HaltCommand};
+use super::stop::{self, HaltCommand};
 use crate::api::route::Route;
 use crate::api::types::PackageDetail;
 use crate::cli::changed;
@@ -67,9 +67,9 @@ fn started(view: &PackageView, is_blocked: bool) -> GoalStatus {
 pub(in crate::cli) async fn halt(client: &Client, out: &Out, verb: &HaltCommand) -> Result<(), Failed> {
     let packages = &verb.packages;
     if let [package] = &packages[..] {
-        return stop::stop(client, out, &Halt { package: package.clone(), no_wait: verb.no_wait }.everywhere()).await;
+        return stop::stop(client, out, &verb.of(package)).await;
     }
-    halt_each(client, out, packages, verb.no_wait, json!({})).await
+    halt_each(client, out, packages, verb, json!({})).await
 }
 
 /// Halts the packages, and adds the list of their results to the JSON object `document`.
@@ -77,19 +77,19 @@ pub(super) async fn halt_each(
     client: &Client,
     out: &Out,
     packages: &[PackageName],
-    no_wait: bool,
+    verb: &HaltCommand,
     document: Value,
 ) -> Result<(), Failed> {
     let out = &out.brief().naming_packages();
     let mut requests = Vec::new();
     for (package, _) in dependents_first(client, packages).await? {
-        let one = Halt { package: package.clone(), no_wait }.everywhere();
+        let one = verb.of(package);
         requests.push((package, stop::request(client, &one).await, one));
     }
     let mut outcomes = Outcomes::new();
     for (package, response, one) in requests {
         let outcome = match response {
-            Ok(response) if no_wait => {
+            Ok(response) if verb.no_wait => {
                 out.say(&stop::requested(package));
                 Ok(to_json(response.answer))
             }

@@ -28,6 +28,9 @@ pub struct Stop {
     /// Stop the package on all nodes (same as `pkgctl halt`)
     #[arg(long)]
     pub everywhere: bool,
+    /// With --everywhere, stop even if Redis cannot save its data
+    #[arg(long, requires = "everywhere")]
+    pub force: bool,
     /// Do not wait for the outcome
     #[arg(long)]
     pub no_wait: bool,
@@ -45,6 +48,9 @@ pub(in crate::cli) struct HaltCommand {
     /// With --all, do not ask for confirmation at a terminal
     #[arg(short, long, requires = "all")]
     pub yes: bool,
+    /// Halt even if Redis cannot save its data
+    #[arg(long)]
+    pub force: bool,
     /// Do not wait for the outcome
     #[arg(long)]
     pub no_wait: bool,
@@ -66,10 +72,10 @@ pub struct Halt {
     pub no_wait: bool,
 }
 
-impl Halt {
+impl HaltCommand {
     /// The same as `stop --everywhere`.
-    pub fn everywhere(&self) -> Stop {
-        Stop { package: self.package.clone(), node: None, everywhere: true, no_wait: self.no_wait }
+    pub(super) fn of(&self, package: &PackageName) -> Stop {
+        Stop { package: package.clone(), node: None, everywhere: true, force: self.force, no_wait: self.no_wait }
     }
 }
 
@@ -96,7 +102,7 @@ pub async fn stop(client: &Client, out: &Out, verb: &Stop) -> Result<(), Failed>
 }
 
 pub(super) async fn request(client: &Client, verb: &Stop) -> Result<WithEffects<Stopped>, Failed> {
-    client.call(Route::StopPackage.of(&verb.package), &StopRequest { scope: verb.scope() }).await
+    client.call(Route::StopPackage.of(&verb.package), &StopRequest { scope: verb.scope(), force: verb.force }).await
 }
 
 /// The output of `--no-wait`.

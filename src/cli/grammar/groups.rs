@@ -174,8 +174,8 @@ pub(in crate::cli) enum ReplicaCommand {
     },
     /// Choose the node whose data is authoritative, and start the package as `pkgctl run` does
     ///
-    /// If the node's copy can already be promoted, this only starts the package, possibly on another current copy. To force
-    /// the choice, halt the package and add --accept-loss.
+    /// This is refused if another node may have data that this one lacks, or if the package has served before. To replace
+    /// that data, halt the package and add --accept-loss.
     ///
     /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the distribution's PostgreSQL
     /// service on that node, so the database restarts once. Otherwise, stop and disable that service yourself first.

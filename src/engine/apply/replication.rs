@@ -146,8 +146,9 @@ impl Draft<'_> {
         let is_intact_primary = group.primary().is_some_and(|it| it.node == node) && !group.is_overwritten(node);
         let has_served = group.stored.claim.is_some();
         let is_promotable = group.obstacle(node).is_none();
-        // A start may prefer another Redis copy, and would ignore a snapshot that an operator has restored.
-        if is_promotable && has_served && group.is_durable() && !is_intact_primary && !accept_loss {
+        // A start may prefer another copy, and would ignore files that an operator has restored.
+        let is_exact = group.state.supports(Feature::CompleteCopies);
+        if is_exact && is_promotable && has_served && !is_intact_primary && !accept_loss {
             return Err(format!(
                 "'{package}' already has data, and `pkgctl run {package}` starts it; to replace that data with the files on \
                  {name}, halt the package and add --accept-loss"

@@ -187,6 +187,22 @@ impl Group<'_> {
             && self.members().all(|other| other == node || !self.is_up(other) || self.obstacle(other).is_some())
     }
 
+    /// Why a halt would discard data: neither the primary nor a complete replica can save it.
+    pub(crate) fn halt_refusal(self) -> Option<String> {
+        let primary = self.primary()?.node;
+        let is_unsaved = |node: NodeId| self.details(node).and_then(|it| it.redis).is_some_and(|it| it.is_unsaved);
+        let keeps_data = |node: NodeId| self.is_up(node) && self.obstacle(node).is_none() && !is_unsaved(node);
+        if !self.is_durable() || !is_unsaved(primary) || self.members().any(keeps_data) {
+            return None;
+        }
+        let package = &self.entry.definition.name;
+        Some(format!(
+            "Redis on {} has writes that neither it nor a replica can save; free space in its directory, or discard them with \
+             `pkgctl halt {package} --force`",
+            self.state.name_of(primary)
+        ))
+    }
+
     /// A pair cannot record a broken link while its nodes are partitioned, so the replica of a takeover may lack any writes.
     pub(crate) fn possible_loss(self, node: NodeId) -> Option<String> {
         let primary = self.stored.claim?.node;

@@ -18,6 +18,7 @@ mod details;
 mod files;
 mod guidance;
 mod history;
+mod lineage;
 mod monitor;
 mod observation;
 mod orders;
@@ -40,6 +41,8 @@ pub(crate) use self::files::{ConfigurationFiles, FileComparison, FileDifferences
 pub use self::guidance::Guidance;
 pub use self::history::CopyHistory;
 pub(crate) use self::history::{GracefulStop, StopPlan, UNKNOWN_POSITION, outside_writes_advice};
+pub(crate) use self::lineage::Branch;
+pub use self::lineage::Lineage;
 pub use self::monitor::Monitor;
 pub(crate) use self::monitor::promotion_blocker;
 pub use self::observation::{Barrier, Binding, Content, CopyReport, Follower, Observation, Positions, Role};

@@ -37,6 +37,9 @@ pub(crate) struct RedisDetails {
     pub is_recovered: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
+    /// It has writes that are in no file, and might fail to save them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unsaved: bool,
 }
 
 /// Whether the server can write its data to disk.

@@ -11,12 +11,12 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
-use crate::engine::replication::{Adoption, CopyId};
+use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
-use crate::resource::replica::{ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, INSPECTOR};
-
-const INSPECTOR_LIMIT: Duration = Duration::from_secs(60);
+use crate::resource::replica::{
+    ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR, LINEAGE_VARIABLE,
+};
 
 type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
 
@@ -49,7 +49,13 @@ fn join_or_start(definition: String) -> Inspection {
 }
 
 async fn inspect(definition: String) -> Option<Vec<Finding>> {
-    serde_json::from_slice(&run(INSPECTOR, ("PKG_DEFINITION", definition), INSPECTOR_LIMIT).await?).ok()
+    serde_json::from_slice(&run(INSPECTOR, (DEFINITION_VARIABLE, definition), INSPECTION_WITHIN).await?).ok()
+}
+
+/// The lineage of the copy on this node. None if there is no copy, or if it cannot be read.
+pub(crate) async fn lineage(package: &Package) -> Option<Lineage> {
+    let output = run(INSPECTOR, (LINEAGE_VARIABLE, serde_json::json!(package).to_string()), INSPECTION_WITHIN).await?;
+    serde_json::from_slice(&output).ok()?
 }
 
 /// Verifies the copy on this node and accepts it locally. Returns its id.

@@ -101,8 +101,8 @@ pub(crate) use self::postgresql::{
     VERSION_KEY, VERSION_MIN, database_replacement,
 };
 pub use self::program::ProgramResource;
-pub(crate) use self::redis::RUNNING_SERVER_KEY;
 pub use self::redis::RedisResource;
+pub(crate) use self::redis::{PASSWORD_KEY, RUNNING_SERVER_KEY};
 pub use self::references::{Given, Named};
 pub use self::replicated::{Promotable, Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};

@@ -14,6 +14,8 @@ use crate::package::{Millis, Thing};
 
 /// The key of the finding about a server that a takeover would miss.
 pub(crate) const RUNNING_SERVER_KEY: &str = "port";
+/// The key of the finding that the running server has another password than its file.
+pub(crate) const PASSWORD_KEY: &str = "requirepass";
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {

@@ -1,5 +1,7 @@
 //! Timeline histories, and the evidence that a copy cannot follow a primary. Pure.
 
+use crate::engine::replication::Branch;
+
 /// A timeline and its ancestors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct History {
@@ -45,6 +47,17 @@ impl History {
         let last = self.timelines_from(position | (segment_size - 1)).next().unwrap_or(self.timeline);
         let successors = self.timelines_from(position).skip(1).filter(|timeline| *timeline < last);
         successors.chain([last]).collect()
+    }
+
+    /// The timelines of a copy whose WAL ends at `end`. Two promotions can choose the same number, so each id includes the start.
+    pub(super) fn branches(&self, end: u64) -> Vec<Branch> {
+        let mut start: u64 = 0;
+        let timelines = self.ancestors.iter().copied().chain([(self.timeline, end)]);
+        let branch = |(timeline, left): (u32, u64)| {
+            let began = std::mem::replace(&mut start, left);
+            Branch { id: began.rotate_left(16) ^ u64::from(timeline), end: left.min(end) }
+        };
+        timelines.map(branch).collect()
     }
 
     /// The position at which this timeline began.

@@ -79,6 +79,11 @@ impl Control {
     }
 }
 
+/// The number that `initdb` has given the database, and that all of its copies share.
+pub(super) fn system_identifier(data: &Path) -> Option<u64> {
+    Some(u64::from_ne_bytes(field(&read_at(&data.join(CONTROL), 0, 8)?, 0)))
+}
+
 /// The WAL directory of a copy.
 pub(super) struct Wal {
     directory: PathBuf,

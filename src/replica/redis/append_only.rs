@@ -96,16 +96,20 @@ pub(super) fn prepare(config: &mut Config, start: Start) -> Result<RunNote> {
     Ok(note)
 }
 
-fn has_space(config: &Config) -> Result<bool> {
+pub(super) fn free_bytes(config: &Config) -> Result<u64> {
     let directory = config.directory();
     let disk = statvfs(&directory).with_context(|| format!("cannot read the free space of {}", directory.display()))?;
-    let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
+}
+
+fn has_space(config: &Config) -> Result<bool> {
+    let free = free_bytes(config)?;
     let snapshot = fs::metadata(config.snapshot()).map_or(0, |file| file.len());
     Ok(free >= snapshot.saturating_mul(SPACE_PER_SNAPSHOT_BYTE).saturating_add(SPACE_MIN_BYTES))
 }
 
 /// Whether the snapshot was written or copied here after the last write to the append-only files.
-fn is_snapshot_newer(config: &Config) -> bool {
+pub(super) fn is_snapshot_newer(config: &Config) -> bool {
     let Ok(snapshot) = fs::metadata(config.snapshot()) else { return false };
     let files = fs::read_dir(config.append_only_directory()).into_iter().flatten().flatten();
     let last_write: Option<SystemTime> = files.filter_map(|file| file.metadata().ok()?.modified().ok()).max();

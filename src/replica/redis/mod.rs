@@ -12,8 +12,9 @@
 //! | `Replica`, `Primary` | the server exits or hangs | the controller exits |
 //!
 //! - `start`: starts and stops the server. `stop_note`, `note`: what outlasts a stop.
-//! - `takeover`: stops a server that pkgctl did not start. `other_servers`: finds one that a takeover would miss.
+//! - `takeover`: stops a server that pkgctl did not start. `other_servers`: what the inspector sees of a server.
 //! - `append_only`: the files that a start loads. `protection`: gaps in the data. `kept`: files that would be overwritten.
+//! - `lineage`, `snapshot`: what a seed compares.
 //! - `handover`: the demotion. `health`: the check of each pass.
 //! - `config`, `requirements`: the configuration file, and what it must satisfy.
 //! - `process`, `connection`, `reading`: the server's process, its control connection, and its state.
@@ -24,12 +25,14 @@ mod connection;
 mod handover;
 mod health;
 mod kept;
+mod lineage;
 mod note;
 mod other_servers;
 mod process;
 mod protection;
 mod reading;
 mod requirements;
+mod snapshot;
 mod start;
 mod stop_note;
 mod takeover;
@@ -43,6 +46,7 @@ use tokio::time::sleep;
 
 use self::config::Config;
 use self::connection::{Connection, Failure};
+pub(super) use self::lineage::lineage;
 use self::process::Process;
 use self::protection::Protection;
 use self::reading::Reading;

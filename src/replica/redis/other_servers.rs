@@ -1,21 +1,38 @@
-//! Finds a running server that a takeover would miss, because its configuration file has been edited since its start.
+//! Finds and reads a running server from outside its controller. Its configuration file may have been edited since its start.
 //!
-//! A controller sees only the processes of its own PID namespace, so the inspector does this before a seed.
+//! A controller sees only the processes of its own PID namespace, so the inspector does this.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::time::Duration;
 
+use anyhow::Result;
 use nix::unistd::Pid;
 
 use super::append_only::RunNote;
 use super::config::Config;
+use super::connection::Connection;
+use super::reading::Reading;
+use super::start::permanent_addresses;
 use super::stop_note::StopNote;
+use crate::engine::replication::client_addresses;
 use crate::host::listeners::Listeners;
 use crate::host::procfs;
+use crate::package::Package;
 use crate::package::kind::RedisResource;
 use crate::package::probe::{Listener, Protocol};
 
+/// A hung server must not make a check run out of time.
+const READ_WITHIN: Duration = Duration::from_secs(2);
 const PRODUCTS: [&str; 2] = ["redis", "valkey"];
+
+/// Reads the server on this node that the configuration describes. It must not be called within a runtime.
+pub(super) fn read_server(config: &Config, package: &Package) -> Result<Reading> {
+    let own_addresses = permanent_addresses(&client_addresses(package))?;
+    let mut connection = Connection::new(config.endpoint(Ipv4Addr::LOCALHOST.into(), &own_addresses));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    Ok(tokio::task::LocalSet::new().block_on(&runtime, connection.read(READ_WITHIN))?)
+}
 
 /// A server that may have the resource's data, although nothing listens on the configured port.
 pub(super) fn unreachable(redis: &RedisResource, config: &Config) -> Option<Pid> {

@@ -1,15 +1,21 @@
 //! What a server that is no cache does to protect its data: it reports gaps (R22), records whether its append-only files are
 //! current (R23), and keeps its files before they are overwritten (R24).
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 
-use super::append_only::RunNote;
+use super::append_only::{RunNote, free_bytes};
+use super::config::Config;
 use super::reading::{AppendOnlyFile, Reading};
 use super::{COMMAND_WITHIN, NO_PRIMARY, Redis, kept};
-use crate::engine::LogIndex;
 use crate::engine::replication::{Gap, Upstream};
-use crate::host::clock::wall_now;
+use crate::engine::{BootTime, LogIndex};
+use crate::host::clock::{boot_now, wall_now};
 use crate::replica::driver::log;
+
+/// The pause after a rewrite that has failed, usually because the disk is still nearly full.
+const REWRITE_RETRY: Duration = Duration::from_secs(10);
 
 /// The state that a server's readings add up to.
 pub(super) struct Protection {
@@ -27,7 +33,7 @@ pub(super) struct Protection {
 pub(super) enum Repair {
     Unneeded,
     Due,
-    Requested,
+    Requested(BootTime),
 }
 
 impl Protection {
@@ -52,8 +58,8 @@ impl Protection {
             self.gap = None;
         }
         self.repair = match (reading.append_only_file, self.repair) {
-            (AppendOnlyFile::Failing, _) => Repair::Due,
-            (AppendOnlyFile::Off, _) | (AppendOnlyFile::Current, Repair::Requested) => Repair::Unneeded,
+            (AppendOnlyFile::Off, _) | (AppendOnlyFile::Current, Repair::Requested(_)) => Repair::Unneeded,
+            _ if reading.has_failed_to_append => Repair::Due,
             (_, repair) => repair,
         };
         self.note.is_current = match reading.append_only_file {
@@ -77,6 +83,19 @@ fn has_begun_resynchronization(previous: &Reading, reading: &Reading) -> bool {
     has_failed || reading.is_loading || reading.upstream.is_some_and(|upstream| upstream.is_resynchronizing)
 }
 
+/// Whether the server has writes that are in no file, and that a stop might fail to save.
+fn is_unsaved(reading: &Reading, config: &Config) -> bool {
+    match reading.append_only_file {
+        AppendOnlyFile::Current | AppendOnlyFile::Rewriting => false,
+        AppendOnlyFile::Failing => reading.has_failed_to_append,
+        AppendOnlyFile::Off => {
+            // A snapshot is rarely larger than the data in memory.
+            let lacks_space = || free_bytes(config).is_ok_and(|free| free < reading.used_memory_bytes);
+            reading.has_changed_since_snapshot && (reading.has_failed_to_save || lacks_space())
+        }
+    }
+}
+
 impl Redis {
     /// Evaluates a reading, and reports the result.
     pub(super) fn protect(&mut self, reading: &Reading) -> Result<()> {
@@ -96,12 +115,14 @@ impl Redis {
         {
             log(&format!("cannot record whether the append-only file is in use: {error}"));
         }
+        let is_unsaved = is_unsaved(reading, &server.config);
         let kept = kept::list(&server.config);
         let mut details = self.shared.details.borrow_mut();
         details.kept_files = kept.iter().map(|set| set.display().to_string()).collect();
         let redis = details.redis.get_or_insert_default();
         redis.appends = Some(reading.append_only_file != AppendOnlyFile::Off);
         redis.gap = gap;
+        redis.is_unsaved = is_unsaved;
         Ok(())
     }
 
@@ -109,10 +130,15 @@ impl Redis {
     pub(super) async fn repair_append_only_file(&mut self, reading: &Reading) -> Result<()> {
         let server = self.server()?;
         let Some(protection) = &mut server.protection else { return Ok(()) };
-        if protection.repair != Repair::Due || reading.append_only_file != AppendOnlyFile::Current {
+        let is_due = match protection.repair {
+            Repair::Unneeded => false,
+            Repair::Due => true,
+            Repair::Requested(at) => boot_now().since(at) >= REWRITE_RETRY,
+        };
+        if !is_due || reading.has_failed_to_append || reading.append_only_file == AppendOnlyFile::Rewriting {
             return Ok(());
         }
-        protection.repair = Repair::Requested;
+        protection.repair = Repair::Requested(boot_now());
         match server.connection.run(&["BGREWRITEAOF"], COMMAND_WITHIN).await {
             Ok(()) => log("rewriting the append-only file, because a write to it has failed"),
             Err(failure) => log(&format!("cannot rewrite the append-only file after a failed write: {failure}")),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::engine::LogIndex;
-use crate::engine::replication::StreamEnd;
+use crate::engine::replication::{Branch, StreamEnd};
 
 /// One reading of a server's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,13 +17,19 @@ pub(super) struct Reading {
     /// The replicas that count towards `min-replicas-to-write`, if that is set.
     pub good_replicas: Option<u64>,
     pub append_only_file: AppendOnlyFile,
+    /// The last snapshot, or the last write to the append-only file, has failed.
     pub has_failed_to_save: bool,
+    pub has_failed_to_append: bool,
+    pub has_changed_since_snapshot: bool,
+    pub used_memory_bytes: u64,
     pub keys: u64,
     /// None on a primary.
     pub upstream: Option<Upstream>,
     /// The start of the replication ID.
     pub history: u64,
     pub offset: u64,
+    /// The history that the server had before it was promoted or followed a promoted server.
+    pub previous_history: Option<Branch>,
     /// The offset that each synchronized replica has acknowledged.
     pub replicas: BTreeMap<IpAddr, u64>,
     pub has_backlog: bool,
@@ -87,7 +93,11 @@ impl Reading {
             has_failed_to_save: fields.is("rdb_last_bgsave_status", "err") || fields.is("aof_last_write_status", "err"),
             keys: fields.numbered("db").filter_map(|database| database.number("keys")).sum(),
             upstream,
-            history: u64::from_str_radix(fields.text("master_replid")?.get(..16)?, 16).ok()?,
+            history: history_of(fields.text("master_replid")?)?,
+            previous_history: previous_history(&fields),
+            has_failed_to_append: fields.is("aof_last_write_status", "err"),
+            has_changed_since_snapshot: !fields.is("rdb_changes_since_last_save", "0"),
+            used_memory_bytes: fields.number("used_memory").unwrap_or_default(),
             offset: fields.number("master_repl_offset")?,
             has_backlog: fields.is("repl_backlog_active", "1"),
             received_bytes: fields.number("total_net_repl_input_bytes").unwrap_or_default(),
@@ -113,6 +123,17 @@ impl Reading {
     pub(super) fn stream_end(&self, claim: LogIndex) -> StreamEnd {
         StreamEnd { claim, history: self.history, offset: self.offset }
     }
+}
+
+/// Shortens a replication ID.
+pub(super) fn history_of(replication_id: &str) -> Option<u64> {
+    u64::from_str_radix(replication_id.get(..16)?, 16).ok()
+}
+
+fn previous_history(fields: &Fields<'_>) -> Option<Branch> {
+    // The field is the first offset of the new history, or -1.
+    let end = fields.number("second_repl_offset")?.checked_sub(1)?;
+    Some(Branch { id: history_of(fields.text("master_replid2")?)?, end })
 }
 
 impl Upstream {

@@ -8,10 +8,11 @@ use anyhow::{Context, Result};
 use nix::unistd::Pid;
 
 use super::config::Config;
+use super::connection::Failure;
 use super::other_servers;
 use super::process::{self, Output, Process};
 use crate::engine::replication::client_addresses;
-use crate::package::kind::{RUNNING_SERVER_KEY, RedisResource};
+use crate::package::kind::{PASSWORD_KEY, RUNNING_SERVER_KEY, RedisResource};
 use crate::package::{Finding, Package, ResourceName};
 use crate::replica::tool;
 use crate::resource::Credentials;
@@ -49,6 +50,8 @@ pub(super) enum Unmet {
     NotBound(IpAddr),
     #[error("a Redis that uses the data directory is running as process {process}, but does not listen on port {port}")]
     OtherServer { process: Pid, port: u16 },
+    #[error("the running Redis does not accept the password in its configuration file")]
+    Password,
 }
 
 impl Unmet {
@@ -71,6 +74,7 @@ impl Unmet {
                     "run `CONFIG SET port {port}` on it so that pkgctl can take it over, or stop it with `SHUTDOWN SAVE`"
                 )
             }
+            Self::Password => format!("set the same password in {file} and on the running server, on every node"),
             Self::Protected => format!("set `requirepass` in {file}, or give the ACL user `default` a password"),
         }
     }
@@ -79,6 +83,7 @@ impl Unmet {
         let key = match self {
             Self::Version(_) => "server",
             Self::NotPersistent => "persistent",
+            Self::Password => PASSWORD_KEY,
             Self::OtherServer { .. } => RUNNING_SERVER_KEY,
             Self::Syntax(_)
             | Self::Tls
@@ -173,6 +178,10 @@ fn inspect(redis: &RedisResource, package: &Package) -> Result<Vec<Unmet>> {
     if !unmet.contains(&Unmet::Tls) {
         let other = other_servers::unreachable(redis, &config);
         unmet.extend(other.map(|process| Unmet::OtherServer { process, port: config.port() }));
+        let failure = other_servers::read_server(&config, package).err().and_then(|error| error.downcast().ok());
+        if matches!(failure, Some(Failure::NotLoggedIn)) {
+            unmet.push(Unmet::Password);
+        }
     }
     if package.nodes.len() > 1 {
         unmet.extend(unmet_for_replicas(&config));

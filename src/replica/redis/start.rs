@@ -209,7 +209,7 @@ impl Redis {
 }
 
 /// This node's addresses, without those that can move to another node. Kernels before 5.18 do not mark them.
-fn permanent_addresses(floating: &[IpAddr]) -> Result<Vec<IpAddr>> {
+pub(super) fn permanent_addresses(floating: &[IpAddr]) -> Result<Vec<IpAddr>> {
     let mut addresses = Route::open()?.addresses()?;
     addresses.retain(|address| !address.ours && !floating.contains(&address.ip));
     Ok(addresses.iter().map(|address| address.ip).collect())

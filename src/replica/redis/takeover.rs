@@ -14,6 +14,7 @@ use super::start::inode;
 use super::stop_note::StopNote;
 use super::{COMMAND_WITHIN, Redis};
 use crate::engine::replication::Orders;
+use crate::package::kind::RedisResource;
 use crate::replica::driver::log;
 
 /// Whether the server can be started.
@@ -90,7 +91,7 @@ impl Redis {
     async fn find_other_server(&self, endpoint: &Endpoint) -> Result<Option<(Connection, Reading)>> {
         let mut connection = Connection::new(endpoint.clone());
         match connection.read(COMMAND_WITHIN).await {
-            Ok(reading) if self.is_own_file(&reading.config_file) => return Ok(Some((connection, reading))),
+            Ok(reading) if is_own_file(&self.resource, &reading.config_file) => return Ok(Some((connection, reading))),
             Ok(_) => bail!("a Redis with another configuration file listens on {}; stop it", endpoint.address),
             Err(Failure::NotListening(_)) => {}
             Err(failure) => {
@@ -101,15 +102,18 @@ impl Redis {
         }
         let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), endpoint.address.port());
         let mut connection = Connection::new(Endpoint { address, login: endpoint.login.clone() });
-        let reading =
-            connection.read(COMMAND_WITHIN).await.ok().filter(|reading| self.is_own_file(&reading.config_file));
+        let reading = connection
+            .read(COMMAND_WITHIN)
+            .await
+            .ok()
+            .filter(|reading| is_own_file(&self.resource, &reading.config_file));
         Ok(reading.map(|reading| (connection, reading)))
     }
+}
 
-    fn is_own_file(&self, path: &str) -> bool {
-        let own = Path::new(&self.resource.config).canonicalize().ok();
-        own.is_some() && Path::new(path).canonicalize().ok() == own
-    }
+pub(super) fn is_own_file(redis: &RedisResource, path: &str) -> bool {
+    let own = Path::new(&redis.config).canonicalize().ok();
+    own.is_some() && Path::new(path).canonicalize().ok() == own
 }
 
 /// Fails if the server would save its data where its successor does not look for it.

@@ -5,7 +5,7 @@ use std::fs;
 use pkgctl::lab::Database;
 
 use crate::support::bench::Bench;
-use crate::support::commands::expect;
+use crate::support::commands::{expect, run};
 use crate::support::postgresql::tools::{archive, shell};
 use crate::support::postgresql::{NODES, Pair, cluster};
 
@@ -91,4 +91,31 @@ fn a_seed_is_checked_first_and_keeps_unlogged_tables_slots_and_archiving() {
     for line in &OBSTACLES[1..5] {
         expect(verdict.clone(), 1, line.split(' ').next().unwrap());
     }
+}
+
+#[lab]
+fn a_seed_is_refused_if_another_copy_has_more_and_never_starts_another_copy() {
+    let Some((bench, database)) = cluster("vm", |spec| spec) else { return };
+    let backup = archive(&bench);
+    let on = |node: &str, script: &str| shell(&bench, &database, node, script);
+    on(
+        "n2",
+        &format!(
+            "initdb --no-sync --auth-local=peer --wal-segsize=1 -D main && pg_ctl start -D main -l server.log && \
+             pg_ctl stop -D main && cp -a main {backup}/main && pg_ctl start -D main -l server.log && \
+             psql -c 'CREATE TABLE orders AS SELECT 1'"
+        ),
+    );
+    on("n1", &format!("cp -a {backup}/main main"));
+    let file = bench.lab.scratch().join("testpkg1.toml");
+    fs::write(&file, database.definition("testpkg1", &NODES[..2], "")).unwrap();
+    bench.ctl("n3", &["init", "testpkg1", "-f", file.to_str().unwrap()]);
+    let refusal = "the copy on n2 has data that n1 may lack";
+    expect(bench.try_ctl("n3", &SEED), 4, refusal);
+    on("n2", "pg_ctl stop -D main");
+    expect(bench.try_ctl("n3", &SEED), 4, refusal);
+
+    expect(run(&bench, "n3", "replica seed testpkg1 --from n2"), 0, "runs on n2");
+    expect(run(&bench, "n3", "replica rebuild testpkg1 --node n1"), 0, "");
+    expect(bench.try_ctl("n3", &SEED), 4, "--accept-loss");
 }

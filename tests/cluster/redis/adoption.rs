@@ -34,7 +34,8 @@ fn a_running_server_without_snapshots_is_taken_over_and_no_planned_step_loses_a_
     let Some(cache) = &Cache::cluster(REDIS, PAIR, "") else { return };
     start_servers_by_hand(cache);
     expect(cache.init(&cache.definition(), ""), 0, "is stored");
-    cache.seed("n1");
+    expect(cache.ctl("replica seed testpkg1 --from n1 --accept-loss"), 0, "runs on n1");
+    assert_eq!(cache.until_replicated(), "n1");
     on(&cache.bench, "n1", &format!("test -s {DATA}/dump.rdb.before-pkgctl"));
     assert_only_the_primary_accepts_writes(cache);
 

@@ -8,7 +8,7 @@ use pkgctl::lab::floating_address;
 use super::fixture::{Cache, PAIR, REDIS, SECRET, VALKEY};
 use crate::support::bench::PATIENCE;
 use crate::support::commands::expect;
-use crate::support::postgresql::NODES;
+use crate::support::postgresql::{NODES, until_copy};
 
 const TYPO: &str = "masterauht";
 
@@ -80,4 +80,20 @@ fn a_bad_configuration_of_redis_is_named_without_its_password() {
 #[lab]
 fn a_bad_configuration_of_valkey_is_named_without_its_password() {
     a_bad_configuration_is_named_without_its_password(VALKEY);
+}
+
+#[lab]
+fn a_password_that_was_changed_on_the_running_servers_needs_the_same_change_in_the_files() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    for node in PAIR {
+        cache.command(node, "CONFIG SET requirepass changed");
+    }
+    expect(cache.ctl("restart testpkg1"), 4, "does not accept the password in its configuration file");
+
+    for node in PAIR {
+        cache.configure(node, "requirepass changed");
+    }
+    cache.operate("restart testpkg1");
+    until_copy(&cache.bench, "n1", "replica", "following");
+    until_copy(&cache.bench, "n2", "primary", "source");
 }

@@ -12,4 +12,5 @@ mod health;
 mod judge;
 mod persistence;
 mod reachability;
+mod seeds;
 mod soak;

@@ -23,15 +23,19 @@ fn a_leftover_append_only_file_of_redis_6_does_not_replace_the_data() {
 }
 
 #[lab]
-fn a_halt_on_full_disks_loses_nothing() {
+fn a_halt_on_full_disks_is_refused_until_the_data_can_be_saved() {
     let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
     for node in PAIR {
         on(&cache.bench, node, &format!("! cat /dev/zero >{DATA}/filler"));
     }
-    cache.halt();
+    for node in PAIR {
+        cache.until_warning(node, "cannot save");
+    }
+    expect(cache.ctl("halt testpkg1"), 4, "--force");
     for node in PAIR {
         on(&cache.bench, node, &format!("rm {DATA}/filler"));
     }
+    cache.operate("halt testpkg1");
     cache.operate("run testpkg1");
     cache.until_replicated();
 }
@@ -51,4 +55,21 @@ fn a_halt_keeps_writes_that_the_append_only_file_lacks_and_reports_a_failed_save
     // Redis cannot rename its snapshot onto a directory. A full disk would get space back if Redis removed a file.
     on(&cache.bench, primary, &format!("rm -f {DATA}/dump.rdb && mkdir {DATA}/dump.rdb"));
     expect(cache.ctl("halt testpkg1"), 0, "Redis has exited without saving its data");
+}
+
+#[lab]
+fn only_a_forced_halt_ends_servers_that_have_neither_an_append_only_file_nor_space() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "save \"\"") else { return };
+    for node in PAIR {
+        cache.command(node, "CONFIG SET appendonly no");
+        cache.until_warning(node, "keeps no append-only file");
+        on(&cache.bench, node, &format!("! cat /dev/zero >{DATA}/filler"));
+    }
+    // The warning shows that the reports describe the full disks.
+    for node in PAIR {
+        cache.command(node, "BGSAVE");
+        cache.until_warning(node, "cannot save");
+    }
+    expect(cache.ctl("halt testpkg1"), 4, "neither it nor a replica can save");
+    expect(cache.ctl("halt testpkg1 --force"), 0, "Redis has exited without saving its data");
 }

@@ -16,6 +16,7 @@ mod owner;
 mod package;
 mod reboot;
 mod redis;
+mod redis_model;
 mod replication;
 mod revisions;
 mod rollout;
