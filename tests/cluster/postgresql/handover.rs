@@ -5,7 +5,7 @@ use std::time::Duration;
 use pkgctl::lab::Database;
 
 use crate::support::commands::expect;
-use crate::support::postgresql::{Pair, copy};
+use crate::support::postgresql::{Pair, copy, until_copy};
 use crate::support::repository::example;
 
 const GUIDE: &str = include_str!("../../../docs/reference/postgresql.md");
@@ -112,4 +112,16 @@ fn pgbouncer_follows_a_move_and_a_failover() {
     pair.bench.lab.power_off("n2").unwrap();
     pair.is_served_by("n1");
     until_served_by("n1");
+}
+
+#[lab]
+fn a_move_to_a_copy_with_another_port_is_refused() {
+    let Some(pair) = Pair::new("") else { return };
+    expect(pair.ctl("stop testpkg1 --node n2"), 0, "");
+    pair.bench.until("the replica has stopped", || pair.postmaster("n2").is_none());
+    pair.shell("n2", "echo 'port = 5433' >>main/postgresql.conf");
+    expect(pair.ctl("run testpkg1 --node n2"), 0, "");
+    until_copy(&pair.bench, "n2", "replica", "in_sync");
+    expect(pair.ctl("move testpkg1 --to n2"), 4, "port 5433");
+    pair.is_served_by("n1");
 }

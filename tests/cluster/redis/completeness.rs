@@ -126,3 +126,27 @@ fn a_replica_whose_append_only_file_is_damaged_sets_it_aside_and_follows_again()
     assert_eq!(cache.until_replicated(), "n1");
     on(&cache.bench, "n2", &format!("grep -rq damage {DATA}/appendonlydir.old-*"));
 }
+
+#[lab]
+fn a_takeover_in_a_pair_reports_the_possible_loss_and_the_old_primary_keeps_its_files() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    let bench = &cache.bench;
+    bench.ctl("n1", &["cluster", "remove", "n3"]);
+    bench.lab.power_off("n3").unwrap();
+    bench.ctl("n1", &["cluster", "two-node", "on"]);
+    cache.filter_replication("n2", "drop");
+    cache.command("n1", "SET order unreplicated");
+    bench.lab.power_off("n1").unwrap();
+
+    let until_printed = |line: &str, text: &str| {
+        bench.until_observed(text, || run(bench, "n2", line).1, |output| output.contains(text));
+    };
+    bench.until("n2 takes over", || run(bench, "n2", "fence confirm n1").0 == 0);
+    cache.until_written();
+    until_printed("status testpkg1 --json", "may lack writes that n1 had acknowledged");
+
+    cache.restore_replication("n2");
+    bench.lab.power_on("n1").unwrap();
+    until_printed("replica status testpkg1", "dump.rdb.kept");
+    on(bench, "n1", &format!("grep -rq unreplicated {DATA}/dump.rdb.kept"));
+}
