@@ -175,12 +175,18 @@ async fn compare_copies<D: Backend>(backend: &D, package: &PackageName, chosen: 
     let lineages = join_all(others.iter().map(|(node, _)| backend.lineage(*node, definition.clone()))).await;
     let Some(own) = backend.lineage(id, definition).await else { return Ok(()) };
     for ((_, other), lineage) in others.iter().zip(lineages) {
-        if lineage.is_some_and(|lineage| own.may_lack_writes_of(&lineage)) {
-            return Err(ApiError::conflict(format!(
-                "the copy on {other} has data that {chosen} may lack; seed from {other}, or add --accept-loss to replace that \
-                 data; nothing was changed"
-            )));
-        }
+        let Some(lineage) = lineage.filter(|lineage| own.may_lack_writes_of(lineage)) else { continue };
+        let why = if lineage.may_lack_writes_of(&own) {
+            format!(
+                "the copies on {chosen} and {other} both have data, and pkgctl cannot tell which has all of it; seed from the last \
+                 primary with --accept-loss"
+            )
+        } else {
+            format!(
+                "the copy on {other} has data that {chosen} may lack; seed from {other}, or add --accept-loss to replace that data"
+            )
+        };
+        return Err(ApiError::conflict(format!("{why}; nothing was changed")));
     }
     Ok(())
 }

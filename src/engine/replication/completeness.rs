@@ -13,6 +13,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, CopyId, Group, Positions, Role, SyncState, Warning};
+use crate::engine::placement::{no_link, no_ping};
+use crate::engine::state::Eligibility;
 use crate::engine::{Feature, LogIndex, NodeId, VoterTime};
 
 /// A replica must acknowledge the primary's offset within this time. It is measured against one offset after the other, so a
@@ -179,17 +181,36 @@ impl Group<'_> {
             .then(|| format!("has restarted, and may have older files than {}", self.state.name_of(primary)))
     }
 
+    /// R22: why a replica does not succeed a healthy primary that has stopped with more. It has had the time to catch up.
+    pub(super) fn handover_refusal(self, node: NodeId) -> Option<String> {
+        let primary = self.stored.claim?.node;
+        if !self.history().is_durable || !self.is_ahead(primary, node) || self.has_failed(primary) {
+            return None;
+        }
+        Some(format!("lacks {} that {} has", self.missing_writes(node, primary), self.state.name_of(primary)))
+    }
+
+    /// Whether the package has left this node because of a failure, which disqualifies no replica.
+    fn has_failed(self, node: NodeId) -> bool {
+        let eligibility = self.state.nodes.get(&node).and_then(|node| self.entry.eligibility.get(&node.name));
+        matches!(eligibility, Some(Eligibility::Failed { .. }))
+            || no_link(self.state, self.entry, node).or_else(|| no_ping(self.state, self.entry, node)).is_some()
+    }
+
     /// Whether `node` runs the primary, and no replica could succeed it.
     pub(crate) fn is_only_complete_copy(self, node: NodeId) -> bool {
+        let is_leaving = |other: NodeId| !self.is_up(other) || self.state.has_announced_shutdown(other);
         self.tracks_replicas()
             && self.is_leading(node)
             && self.listed().count() > 1
-            && self.members().all(|other| other == node || !self.is_up(other) || self.obstacle(other).is_some())
+            && self.members().all(|other| other == node || is_leaving(other) || self.obstacle(other).is_some())
     }
 
     /// Why a halt would discard data: neither the primary nor a complete replica can save it.
     pub(crate) fn halt_refusal(self) -> Option<String> {
-        let primary = self.primary()?.node;
+        // Between the steps of a switchover, no primary runs.
+        let primary =
+            self.stored.claim.map(|claim| claim.node).filter(|node| self.is_up(*node) && self.runs_copy(*node))?;
         let is_unsaved = |node: NodeId| self.details(node).and_then(|it| it.redis).is_some_and(|it| it.is_unsaved);
         let keeps_data = |node: NodeId| self.is_up(node) && self.obstacle(node).is_none() && !is_unsaved(node);
         if !self.is_durable() || !is_unsaved(primary) || self.members().any(keeps_data) {

@@ -149,7 +149,7 @@ impl<'s> Group<'s> {
     }
 
     /// Whether `node` is known to have writes that `other` lacks. The last primary has every write of its time.
-    fn is_ahead(self, node: NodeId, other: NodeId) -> bool {
+    pub(super) fn is_ahead(self, node: NodeId, other: NodeId) -> bool {
         let Some((end, others_end)) = self.stream_end(node).zip(self.stream_end(other)) else { return false };
         if self.was_last_primary(other) {
             return false;
@@ -180,7 +180,7 @@ impl<'s> Group<'s> {
         if self.primary().is_some() {
             return None;
         }
-        if let Some(why) = self.older_files_refusal(node) {
+        if let Some(why) = self.older_files_refusal(node).or_else(|| self.handover_refusal(node)) {
             return Some(why);
         }
         // R19. `may_resume` evaluates this rule for the rival; that ends, because `is_ahead` has no cycles.
@@ -188,7 +188,7 @@ impl<'s> Group<'s> {
         Some(format!("lacks {} that {} has", self.missing_writes(node, better), self.state.name_of(better)))
     }
 
-    fn missing_writes(self, node: NodeId, source: NodeId) -> String {
+    pub(super) fn missing_writes(self, node: NodeId, source: NodeId) -> String {
         match self.stream_end(node).zip(self.stream_end(source)) {
             Some((own, source)) if own.history == source.history => {
                 format!("the last {} of writes", byte_count(source.offset.saturating_sub(own.offset)))

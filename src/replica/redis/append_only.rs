@@ -37,12 +37,15 @@ impl RunNote {
         note::read(&path(config))
     }
 
-    /// On a full disk, no note is better than an outdated one.
-    pub(super) fn write(&self, config: &Config) -> io::Result<()> {
-        note::write(&path(config), self).or_else(|error| {
-            log(&format!("cannot write {}: {error}", path(config).display()));
-            Self::remove(config)
-        })
+    /// Returns whether the note is on disk. On a full disk, an earlier one stays unless it would vouch for outdated files.
+    pub(super) fn write(&self, config: &Config) -> io::Result<bool> {
+        if note::write(&path(config), self).is_ok() {
+            return Ok(true);
+        }
+        if !self.is_current {
+            Self::remove(config)?;
+        }
+        Ok(false)
     }
 
     pub(super) fn remove(config: &Config) -> io::Result<()> {
@@ -91,7 +94,7 @@ pub(super) fn prepare(config: &mut Config, start: Start) -> Result<RunNote> {
         begin_with_snapshot(config)?;
     }
     let note = RunNote { is_current: appends, followed: last_run.and_then(|run| run.followed) };
-    let recorded = if start.is_durable { note.write(config) } else { RunNote::remove(config) };
+    let recorded = if start.is_durable { note.write(config).map(drop) } else { RunNote::remove(config) };
     recorded.context("cannot record whether the append-only file is in use")?;
     Ok(note)
 }
@@ -102,7 +105,7 @@ pub(super) fn free_bytes(config: &Config) -> Result<u64> {
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }
 
-fn has_space(config: &Config) -> Result<bool> {
+pub(super) fn has_space(config: &Config) -> Result<bool> {
     let free = free_bytes(config)?;
     let snapshot = fs::metadata(config.snapshot()).map_or(0, |file| file.len());
     Ok(free >= snapshot.saturating_mul(SPACE_PER_SNAPSHOT_BYTE).saturating_add(SPACE_MIN_BYTES))

@@ -103,10 +103,10 @@ impl Config {
         self.added.insert(name, value.to_owned());
     }
 
-    /// Names the append-only files after the snapshot, if that has another name than the default. Several servers may then share
-    /// the directory, and only those that use append-only files already have distinct names for them.
+    /// Names the append-only files after the snapshot, unless the file turns them on itself. Several servers may share the
+    /// directory, and another one may use the default names.
     pub(super) fn separate_append_only_files(&mut self) {
-        let Some(snapshot) = self.value("dbfilename").filter(|name| *name != SNAPSHOT_DEFAULT) else { return };
+        let snapshot = self.value("dbfilename").unwrap_or(SNAPSHOT_DEFAULT);
         let file = format!("{snapshot}.aof").replace(char::is_whitespace, "_");
         let directory = format!("{snapshot}.appendonlydir");
         if !self.is_on("appendonly") || self.directory().join(&directory).exists() {
@@ -410,7 +410,7 @@ pub(super) mod tests {
     #[test]
     fn servers_that_share_a_directory_get_their_own_append_only_files() {
         for (lines, directory) in [
-            ("dbfilename dump.rdb", "/none/appendonlydir"),
+            ("dbfilename dump.rdb", "/none/dump.rdb.appendonlydir"),
             ("dbfilename jobs.rdb", "/none/jobs.rdb.appendonlydir"),
             ("dbfilename jobs.rdb\nappendonly yes", "/none/appendonlydir"),
         ] {

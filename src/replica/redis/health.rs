@@ -30,6 +30,7 @@ impl Redis {
                 server.is_resynchronizing =
                     reading.is_loading || reading.upstream.is_some_and(|upstream| upstream.is_resynchronizing);
                 self.protect(&reading)?;
+                self.begin_append_only_file().await?;
                 self.repair_append_only_file(&reading).await?;
                 self.report_reading(&reading).await?;
                 Ok(Some(reading))

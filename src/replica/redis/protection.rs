@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::append_only::{RunNote, free_bytes};
+use super::append_only::{RunNote, free_bytes, has_space};
 use super::config::Config;
+use super::connection::Failure;
 use super::reading::{AppendOnlyFile, Reading};
 use super::{COMMAND_WITHIN, NO_PRIMARY, Redis, kept};
 use crate::engine::replication::{Gap, Upstream};
@@ -20,6 +21,10 @@ const REWRITE_RETRY: Duration = Duration::from_secs(10);
 /// The state that a server's readings add up to.
 pub(super) struct Protection {
     pub note: RunNote,
+    /// The note that is known to be on disk.
+    recorded: Option<RunNote>,
+    /// The disk lacked the space for an append-only file at the start.
+    awaits_space: bool,
     pub gap: Option<Gap>,
     pub repair: Repair,
     previous: Option<Reading>,
@@ -38,7 +43,15 @@ pub(super) enum Repair {
 
 impl Protection {
     pub(super) fn new(note: RunNote) -> Self {
-        Self { note, gap: None, repair: Repair::Unneeded, previous: None, examined: None }
+        Self {
+            note,
+            recorded: None,
+            awaits_space: !note.is_current,
+            gap: None,
+            repair: Repair::Unneeded,
+            previous: None,
+            examined: None,
+        }
     }
 
     /// A promoted copy is the source of the data, whatever it lacks.
@@ -102,18 +115,21 @@ impl Redis {
         let claim = self.claim;
         let server = self.server()?;
         let Some(protection) = &mut server.protection else { return Ok(()) };
-        let recorded = protection.note;
+        let followed = protection.note.followed;
         protection.advance(reading);
         protection.note.followed = match reading.upstream {
             None => None,
-            Some(_) if reading.is_linked() && !reading.is_replica_of(NO_PRIMARY) => claim.or(recorded.followed),
-            Some(_) => recorded.followed,
+            Some(_) if reading.is_linked() && !reading.is_replica_of(NO_PRIMARY) => claim.or(followed),
+            Some(_) => followed,
         };
         let gap = protection.gap;
-        if protection.note != recorded
-            && let Err(error) = protection.note.write(&server.config)
-        {
-            log(&format!("cannot record whether the append-only file is in use: {error}"));
+        // A write that has failed on a full disk is repeated.
+        if protection.recorded != Some(protection.note) {
+            let is_written = protection.note.write(&server.config).unwrap_or_else(|error| {
+                log(&format!("cannot record whether the append-only file is in use: {error}"));
+                false
+            });
+            protection.recorded = is_written.then_some(protection.note);
         }
         let is_unsaved = is_unsaved(reading, &server.config);
         let kept = kept::list(&server.config);
@@ -123,6 +139,25 @@ impl Redis {
         redis.appends = Some(reading.append_only_file != AppendOnlyFile::Off);
         redis.gap = gap;
         redis.is_unsaved = is_unsaved;
+        Ok(())
+    }
+
+    /// Turns on the append-only file of a server that has started without it, once there is space.
+    pub(super) async fn begin_append_only_file(&mut self) -> Result<()> {
+        let server = self.server()?;
+        let Some(protection) = server.protection.as_mut().filter(|protection| protection.awaits_space) else {
+            return Ok(());
+        };
+        if !has_space(&server.config).unwrap_or(false) {
+            return Ok(());
+        }
+        match server.connection.run(&["CONFIG", "SET", "appendonly", "yes"], COMMAND_WITHIN).await {
+            Ok(()) => log("turned on the append-only file, because there is space for it now"),
+            Err(failure @ Failure::Rejected(_)) => log(&format!("cannot turn on the append-only file: {failure}")),
+            // The next check tries again.
+            Err(_) => return Ok(()),
+        }
+        protection.awaits_space = false;
         Ok(())
     }
 

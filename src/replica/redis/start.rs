@@ -149,7 +149,8 @@ impl Redis {
             return Ok(());
         }
         StopNote::remove(&server.config)?;
-        Ok(RunNote::default().write(&server.config)?)
+        RunNote::default().write(&server.config)?;
+        Ok(())
     }
 
     async fn finish_start(&mut self, reading: &Reading) -> Result<()> {

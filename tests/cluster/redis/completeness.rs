@@ -122,9 +122,13 @@ fn a_replica_whose_append_only_file_is_damaged_sets_it_aside_and_follows_again()
     cache.operate("stop testpkg1 --node n2");
     until_copy(&cache.bench, "n2", "stopped", "stale");
     cache.bench.until("the replica has exited", || cache.process("n2").is_none());
-    on(&cache.bench, "n2", &format!("for file in {DATA}/appendonlydir/*.incr.aof; do echo damage >>$file; done"));
+    on(
+        &cache.bench,
+        "n2",
+        &format!("for file in {DATA}/dump.rdb.appendonlydir/*.incr.aof; do echo damage >>$file; done"),
+    );
     assert_eq!(cache.until_replicated(), "n1");
-    on(&cache.bench, "n2", &format!("grep -rq damage {DATA}/appendonlydir.old-*"));
+    on(&cache.bench, "n2", &format!("grep -rq damage {DATA}/dump.rdb.appendonlydir.old-*"));
 }
 
 #[lab]

@@ -40,7 +40,7 @@ const SETUP: &str = r#"
   mkdir /run/cache && mount --rbind "$1" /run/cache
   install -d -o redis -g redis /run/redis /run/cache/data /run/cache/log
   if [ -e /run/cache/unsynced-since ]; then
-    find /run/cache/data/appendonlydir -name '*.incr.aof' -newer /run/cache/unsynced-since -exec truncate -s -20 {} +
+    find /run/cache/data/*appendonlydir -name '*.incr.aof' -newer /run/cache/unsynced-since -exec truncate -s -20 {} +
     rm /run/cache/unsynced-since
   fi
 }

@@ -1,5 +1,7 @@
 //! What a halt leaves on disk, and what the next start loads.
 
+use nix::sys::signal::Signal;
+
 use super::fixture::{Cache, DATA, PAIR, REDIS};
 use crate::support::commands::expect;
 use crate::support::shell::on;
@@ -23,20 +25,19 @@ fn a_leftover_append_only_file_of_redis_6_does_not_replace_the_data() {
 }
 
 #[lab]
-fn a_halt_on_full_disks_is_refused_until_the_data_can_be_saved() {
+fn a_forced_halt_on_full_disks_keeps_the_writes_in_the_append_only_files() {
     let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    let written = cache.until_received("n2");
     for node in PAIR {
         on(&cache.bench, node, &format!("! cat /dev/zero >{DATA}/filler"));
     }
+    expect(cache.ctl("halt testpkg1 --force"), 0, "Redis has exited without saving its data");
     for node in PAIR {
-        cache.until_warning(node, "cannot save");
-    }
-    expect(cache.ctl("halt testpkg1"), 4, "--force");
-    for node in PAIR {
+        cache.bench.until("the server has exited", || cache.process(node).is_none());
         on(&cache.bench, node, &format!("rm {DATA}/filler"));
     }
-    cache.operate("halt testpkg1");
     cache.operate("run testpkg1");
+    cache.assert_kept_up_to(written);
     cache.until_replicated();
 }
 
@@ -72,4 +73,21 @@ fn only_a_forced_halt_ends_servers_that_have_neither_an_append_only_file_nor_spa
     }
     expect(cache.ctl("halt testpkg1"), 4, "neither it nor a replica can save");
     expect(cache.ctl("halt testpkg1 --force"), 0, "Redis has exited without saving its data");
+}
+
+#[lab]
+fn a_server_that_has_started_without_space_turns_its_append_only_file_on_later() {
+    let Some(cache) = &Cache::cluster(REDIS, PAIR, "save \"\"") else { return };
+    on(&cache.bench, "n1", &format!("! cat /dev/zero >{DATA}/filler && truncate -s -512K {DATA}/filler"));
+    expect(cache.init(&cache.definition(), ""), 0, "is stored");
+    cache.seed("n1");
+    cache.until_warning("n1", "keeps no append-only file");
+
+    on(&cache.bench, "n1", &format!("rm {DATA}/filler"));
+    let is_recorded = format!("until grep -q 'is_current.:true' {DATA}/dump.rdb.pkgctl-run; do sleep 0.1; done");
+    on(&cache.bench, "n1", &is_recorded);
+    cache.bench.lab.power_off("n2").unwrap();
+    cache.until_written();
+    cache.signal("n1", Signal::SIGKILL);
+    cache.assert_nothing_lost();
 }

@@ -61,3 +61,24 @@ fn append_only_files_count_as_data_and_an_operator_can_accept_their_loss() {
     cache.until_replicated();
     on(&cache.bench, "n2", &format!("grep -rq paid {DATA}/dump.rdb.kept"));
 }
+
+#[lab]
+fn the_append_only_files_of_another_instance_in_the_directory_are_neither_compared_nor_used() {
+    let Some(cache) = &Cache::cluster(REDIS, PAIR, "") else { return };
+    let other = format!("redis-cli --no-auth-warning -a {PASSWORD} -p 6380");
+    for node in PAIR {
+        let started = cache.run_server(node, &["--port", "6380", "--dbfilename", "other.rdb", "--appendonly", "yes"]);
+        assert!(started.success(), "{started:?}");
+        on(
+            &cache.bench,
+            node,
+            &format!("until {other} set foreign key | grep -x OK; do sleep 0.1; done; {other} shutdown"),
+        );
+        cache.bench.until("the server has exited", || cache.process(node).is_none());
+    }
+    on(&cache.bench, "n1", &format!("cd {DATA} && sha256sum appendonlydir/* >checksums"));
+    expect(cache.init(&cache.definition(), ""), 0, "is stored");
+    cache.seed("n1");
+    on(&cache.bench, "n1", &format!("cd {DATA} && sha256sum --check checksums"));
+    assert_eq!(cache.client.query::<Option<String>>(floating_address(0), "GET foreign").unwrap(), None);
+}

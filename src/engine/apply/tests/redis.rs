@@ -109,6 +109,35 @@ fn a_primary_that_cannot_resume_hands_over_to_the_best_replica_and_the_loss_is_r
 }
 
 #[test]
+fn a_durable_primary_that_was_stopped_with_more_is_awaited_unless_it_has_failed() {
+    let obstacle_after = |end: fn(&mut Log, Token)| {
+        let (mut log, token) = with_replicas();
+        describe(&mut log, 0, RedisDetails { appends: Some(true), ..RedisDetails::default() });
+        end(&mut log, token);
+        for (at, offset) in [900, 800, 800].into_iter().enumerate() {
+            ends_at(&mut log, at, HISTORY, offset);
+        }
+        log.group().obstacle(log.nodes[1])
+    };
+    let stopped = obstacle_after(|log, token| {
+        log.stop(StopScope::Node(node_name(0)));
+        log.release(0, token, ReleaseOutcome::Stopped);
+    });
+    assert_eq!(stopped.unwrap(), "lacks the last 100 B of writes that n1 has");
+    let failed =
+        obstacle_after(|log, token| drop(log.release(0, token, ReleaseOutcome::Failed { reason: "hung".into() })));
+    assert_eq!(failed, None);
+}
+
+#[test]
+fn a_seed_of_a_current_copy_changes_nothing_below_level_8_and_is_refused_from_then_on() {
+    let (mut log, _) = with_replicas();
+    assert!(log.refused(log.seed(1, false)).to_string().contains("--accept-loss"));
+    log.state.level = Level::SEVENTH;
+    assert_eq!(log.say(log.seed(1, false)), Reply::Already);
+}
+
+#[test]
 fn a_candidate_waits_for_the_other_offsets_but_not_for_ever() {
     let (mut log, token) = with_replicas();
     log.release(0, token, ReleaseOutcome::Stopped);
