@@ -121,6 +121,11 @@ fn random_commands_and_planner_decisions_replay_as_released() {
 }
 
 #[test]
+fn random_changes_of_replication_replay_as_released() {
+    assert_replays("random-replication");
+}
+
+#[test]
 fn standalone_clusters_replay_as_released() {
     assert_replays_after_snapshot("standalone-level-1");
     assert_replays_after_snapshot("standalone-level-2");
