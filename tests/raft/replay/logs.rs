@@ -15,12 +15,17 @@ use super::fixture;
 
 const RELEASED_LEVEL: Level = Level(7);
 const HASH_BYTES: usize = 8;
+/// The flags of an entry.
+const ACCEPTED: u8 = 1;
+const TRIAL: u8 = 2;
 
 /// One entry of a fixture, where it is preceded by the length of `record` as a big-endian `u32`.
 struct Recorded<'f> {
     /// The entry as the store holds it.
     record: &'f [u8],
     is_accepted: bool,
+    /// The entry is applied to a copy of the state, and the log continues without it.
+    is_trial: bool,
     /// The beginning of the SHA-256 hash of the encoded state after the entry.
     state_hash: &'f [u8; HASH_BYTES],
 }
@@ -30,9 +35,9 @@ impl<'f> Recorded<'f> {
     fn split_first(bytes: &'f [u8]) -> Option<(Self, &'f [u8])> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (record, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        let (verdict, rest) = rest.split_first()?;
+        let (flags, rest) = rest.split_first()?;
         let (state_hash, rest) = rest.split_first_chunk()?;
-        Some((Self { record, is_accepted: *verdict == 1, state_hash }, rest))
+        Some((Self { record, is_accepted: flags & ACCEPTED != 0, is_trial: flags & TRIAL != 0, state_hash }, rest))
     }
 }
 
@@ -49,11 +54,13 @@ fn assert_replays_from(log: &str, state: State) {
         let entry = &record.payload;
         assert!(codec::seal(&record) == expected.record, "{place}: the entry encodes to other bytes: {entry:?}");
 
+        let before_trial = expected.is_trial.then(|| machine.clone());
         let reply = machine.apply(&Rules::ALL, record.mark, entry).reply.accepted();
         assert!(reply.is_ok() == expected.is_accepted, "{place}: 0.7.0 did not answer {reply:?} to {entry:?}");
 
         let hash = digest(&SHA256, &codec::encode(&*machine.state));
         assert!(hash.as_ref().starts_with(expected.state_hash), "{place}: the state differs after {entry:?}");
+        machine = before_trial.unwrap_or(machine);
     }
     assert_eq!(machine.state.level, RELEASED_LEVEL, "log {log} ends early");
 }

@@ -16,16 +16,21 @@ use pkgctl::raft::record::{LogMark, LogRecord, Member, Membership, Payload};
 use serde_json::Value;
 
 use crate::coverage::Coverage;
+use crate::trials::Trials;
 
 const START: WallMillis = WallMillis(1_800_000_000_000);
 const AUTHOR: &str = "root@n1";
 const HASH_BYTES: usize = 8;
+/// The flags of an entry.
+const ACCEPTED: u8 = 1;
+const TRIAL: u8 = 2;
 
 pub struct Log {
     pub wall: WallMillis,
     /// The state as JSON, through which scripts read its private fields too.
     pub view: Value,
     pub coverage: Coverage,
+    pub trials: Trials,
     machine: AppliedState,
     term: u64,
     snapshot: Option<Vec<u8>>,
@@ -34,11 +39,12 @@ pub struct Log {
 }
 
 impl Log {
-    pub fn new() -> Self {
+    pub fn new(trials: Trials) -> Self {
         Self {
             wall: START,
             view: Value::Null,
             coverage: Coverage::default(),
+            trials,
             machine: AppliedState::default(),
             term: 1,
             snapshot: None,
@@ -63,6 +69,9 @@ impl Log {
             unit => unit.as_str().unwrap_or_default().to_owned(),
         };
         self.wall.0 += 1000;
+        for (name, trial) in self.trials.before(&command, level) {
+            self.try_on_copy(&name, trial)?;
+        }
         let entry = Entry { wall: self.wall, by: AUTHOR.to_owned(), command };
         self.append(&name, Payload::Command(Arc::new(entry)))
     }
@@ -100,7 +109,19 @@ impl Log {
         let snapshot = Some(codec::seal(&state));
         let view = serde_json::to_value(&state)?;
         let machine = AppliedState { state: Arc::new(state), ..AppliedState::default() };
-        *self = Self { wall: self.wall, view, machine, snapshot, ..Self::new() };
+        *self = Self { wall: self.wall, view, machine, snapshot, ..Self::new(std::mem::take(&mut self.trials)) };
+        Ok(())
+    }
+
+    fn try_on_copy(&mut self, name: &str, command: Command) -> Result<()> {
+        let mark = LogMark { term: self.term, index: self.state().applied.0 + 1 };
+        let payload = Payload::Command(Arc::new(Entry { wall: self.wall, by: AUTHOR.to_owned(), command }));
+        let mut copy = self.machine.clone();
+        let reply = copy.apply(&Rules::ALL, mark, &payload).reply.accepted();
+        if self.trials.is_new(name, self.state().level, &format!("{reply:?}")) {
+            let flags = if reply.is_ok() { TRIAL | ACCEPTED } else { TRIAL };
+            self.frames.extend(frame(&LogRecord { mark, payload }, flags, &copy.state)?);
+        }
         Ok(())
     }
 
@@ -108,13 +129,8 @@ impl Log {
         let level = self.state().level;
         let mark = LogMark { term: self.term, index: self.state().applied.0 + 1 };
         let reply = self.machine.apply(&Rules::ALL, mark, &payload).reply.accepted();
-
-        let record = codec::seal(&LogRecord { mark, payload });
-        let hash = ring::digest::digest(&ring::digest::SHA256, &codec::encode(self.state()));
-        self.frames.extend(u32::try_from(record.len())?.to_be_bytes());
-        self.frames.extend(record);
-        self.frames.push(u8::from(reply.is_ok()));
-        self.frames.extend(&hash.as_ref()[..HASH_BYTES]);
+        let flags = if reply.is_ok() { ACCEPTED } else { 0 };
+        self.frames.extend(frame(&LogRecord { mark, payload }, flags, self.state())?);
 
         self.view = serde_json::to_value(self.state())?;
         self.coverage.note_state(&self.view)?;
@@ -139,4 +155,11 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// An entry of a fixture, with the state after it.
+fn frame(record: &LogRecord, flags: u8, state: &State) -> Result<Vec<u8>> {
+    let record = codec::seal(record);
+    let hash = ring::digest::digest(&ring::digest::SHA256, &codec::encode(state));
+    Ok([&u32::try_from(record.len())?.to_be_bytes()[..], &record, &[flags], &hash.as_ref()[..HASH_BYTES]].concat())
 }

@@ -5,6 +5,7 @@ mod definitions;
 mod log;
 mod placeholders;
 mod script;
+mod trials;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::coverage::Coverage;
 use crate::script::Interpreter;
+use crate::trials::Trials;
 
 fn main() -> Result<()> {
     ensure!(env!("CARGO_PKG_VERSION") == "0.7.0", "only release 0.7.0 may record the expected values");
@@ -20,11 +22,14 @@ fn main() -> Result<()> {
     definitions::record(&folder)?;
 
     let mut coverage = Coverage::default();
+    let mut trials = Trials::default();
     for path in files(&folder.join("scripts"), "script")? {
         let name = stem(&path);
-        let log = Interpreter::run_file(&folder, &path).with_context(|| format!("cannot run the script {name}"))?;
+        let log =
+            Interpreter::run_file(&folder, &path, trials).with_context(|| format!("cannot run the script {name}"))?;
         log.write(&folder.join("logs"), &name)?;
         coverage.add(&log.coverage);
+        trials = log.trials;
     }
     coverage.check()
 }

@@ -27,6 +27,7 @@ use serde_json::json;
 
 use crate::log::Log;
 use crate::placeholders::{agreement, expand, node_id};
+use crate::trials::Trials;
 
 pub struct Interpreter<'f> {
     folder: &'f Path,
@@ -36,10 +37,10 @@ pub struct Interpreter<'f> {
 }
 
 impl<'f> Interpreter<'f> {
-    pub fn run_file(folder: &'f Path, script: &Path) -> Result<Log> {
+    pub fn run_file(folder: &'f Path, script: &Path, trials: Trials) -> Result<Log> {
         let text = fs::read_to_string(folder.join("scripts/shared.procs"))? + &fs::read_to_string(script)?;
         let text = text.replace("\n  |", "");
-        let mut interpreter = Self { folder, log: Log::new(), procedures: BTreeMap::new(), random_state: 1 };
+        let mut interpreter = Self { folder, log: Log::new(trials), procedures: BTreeMap::new(), random_state: 1 };
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         while let Some(line) = lines.next() {
             if let Some(name) = line.strip_prefix("proc ") {
