@@ -152,6 +152,15 @@ pub(crate) fn package_variables(pid: Pid) -> Vec<String> {
     words(pid, "environ").filter(|entry| entry.starts_with("PKG_") || entry.starts_with("SERVICE_RESULT=")).collect()
 }
 
+/// Whether the process has attached the System V shared memory with this id, which its mappings show in place of an inode.
+pub(crate) fn is_attached_to(pid: Pid, segment: u64) -> bool {
+    String::from_utf8_lossy(&read(pid, "maps").unwrap_or_default()).lines().any(|line| {
+        let mut columns = line.split_whitespace().skip(4);
+        columns.next().is_some_and(|inode| inode.parse() == Ok(segment))
+            && columns.next().is_some_and(|path| path.starts_with("/SYSV"))
+    })
+}
+
 /// The target of a link in /proc/PID, such as `exe` or `ns/pid`.
 pub(crate) fn link(pid: Pid, name: &str) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/{name}")).ok()

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use nix::unistd::Pid;
 use ring::digest::SHA256;
 use ring::rand::SystemRandom;
 use serde::Serialize;
@@ -16,6 +17,7 @@ pub(super) use crate::atomic_file::sync_parent;
 use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::engine::LogIndex;
 use crate::engine::replication::{Content, CopyId};
+use crate::host::procfs;
 use crate::package::kind::PostgresqlResource;
 
 /// PostgreSQL's control file, relative to the data directory.
@@ -238,11 +240,23 @@ impl Directory {
     /// Whether any process is attached to the shared memory that the lock file names. Its process id would not tell,
     /// because it may belong to another PID namespace.
     pub(super) fn is_in_use(&self) -> bool {
-        let Some(segment) = self.lock_file().into_iter().nth(6) else { return false };
+        let Some(segment) = self.segment() else { return false };
         let segments = fs::read_to_string("/proc/sysvipc/shm").unwrap_or_default();
         segments.lines().map(|line| line.split_whitespace().collect::<Vec<_>>()).any(|columns| {
             columns.len() > 6 && segment.split_whitespace().eq(columns[..2].iter().copied()) && columns[6] != "0"
         })
+    }
+
+    /// The processes in this PID namespace that are attached to that shared memory.
+    pub(super) fn attached_processes(&self) -> Vec<Pid> {
+        let id = self.segment().and_then(|segment| segment.split_whitespace().nth(1)?.parse().ok());
+        let Some(id) = id else { return Vec::new() };
+        procfs::pids().into_iter().filter(|pid| procfs::is_attached_to(*pid, id)).collect()
+    }
+
+    /// The key and the id of the server's shared memory.
+    fn segment(&self) -> Option<String> {
+        self.lock_file().into_iter().nth(6)
     }
 }
 
@@ -305,6 +319,25 @@ pub(super) fn remove(path: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_process_uses_the_directory_while_it_is_attached_to_the_shared_memory() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().to_owned();
+        let directory = Directory { work: data.clone(), config: data.clone(), data };
+        // SAFETY: the segment is new, and is never accessed. It is removed with its last attachment.
+        let (id, memory) = unsafe {
+            let id = libc::shmget(libc::IPC_PRIVATE, 64, 0o600);
+            let memory = libc::shmat(id, std::ptr::null(), 0);
+            assert_eq!(libc::shmctl(id, libc::IPC_RMID, std::ptr::null_mut()), 0);
+            (id, memory)
+        };
+        fs::write(directory.data.join("postmaster.pid"), format!("1\n\n\n\n\n\n        0 {id:9}\nready\n")).unwrap();
+        assert!(directory.is_in_use() && directory.attached_processes().contains(&Pid::this()));
+        // SAFETY: nothing refers to the memory.
+        unsafe { libc::shmdt(memory) };
+        assert!(!directory.attached_processes().contains(&Pid::this()));
+    }
 
     #[test]
     fn a_copied_or_wiped_directory_is_not_the_same_copy() {

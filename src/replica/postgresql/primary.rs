@@ -154,7 +154,7 @@ impl Postgresql {
         if let Some(why) = failure
             && self.has_standby()
         {
-            self.server()?.kill();
+            self.kill_server()?;
             self.begin_shutdown();
             self.leadership = Leadership::default();
             self.shared.observe(|seen| seen.barrier = None);

@@ -202,7 +202,7 @@ impl Postgresql {
             self.standby.has_stalled_for(status.replayed, STUCK_AFTER) && !status.is_paused && !status.has_conflict;
         if (is_hung || status.is_delayed) && self.server()?.start != Start::Candidate {
             log("restarting the replica, whose replay is delayed or stuck");
-            self.server()?.kill();
+            self.kill_server()?;
             self.await_exit(RECEIVERS_GRACE).await?;
             self.start_server(orders, Start::Candidate).await?;
         }
@@ -287,7 +287,7 @@ impl Postgresql {
         }
         let replayed: u64 = self.server()?.execute("SELECT pg_last_wal_replay_lsn() - '0/0'", QUICK).await?.parse()?;
         if replayed < required {
-            self.server()?.kill();
+            self.kill_server()?;
             self.site.directory.set_promoted_by_hand(true)?;
         }
         ensure!(

@@ -66,7 +66,7 @@ impl Postgresql {
                 || (has_standby && state == ControlState::Primary && began + sessions_grace <= now)
             {
                 log("killing the server, whose shutdown makes no progress");
-                self.server()?.kill();
+                self.kill_server()?;
                 return Ok(());
             }
             let mut awaited = self.server()?.senders(true);
@@ -128,16 +128,18 @@ impl Postgresql {
         let Some(server) = &mut self.server else { return Ok(()) };
         server.request_stop();
         let mut stopped_at = None;
-        while timeout(STEADY, server.exited()).await.is_err() {
+        while timeout(STEADY, self.server()?.exited()).await.is_err() {
             let state = Control::read(&self.site.directory.data)?.state;
-            server.senders(false).into_iter().for_each(|sender| _ = kill(sender, Signal::SIGTERM));
+            self.server()?.senders(false).into_iter().for_each(|sender| _ = kill(sender, Signal::SIGTERM));
             if state.is_stopped() && *stopped_at.get_or_insert(boot_now()) + grace <= boot_now() {
-                self.archiver.adopt(server.kill_except_commands());
+                let killed = self.kill_except_commands()?;
+                self.archiver.adopt(killed);
             }
         }
         // Killed processes take a moment to release the shared memory.
         let released = async {
             while self.site.directory.is_in_use() {
+                self.kill_survivors();
                 sleep(POLL).await;
             }
         };
@@ -155,6 +157,37 @@ impl Postgresql {
         Ok(())
     }
 
+    /// Kills every process. One that waits for a disk exits later, but never runs again.
+    pub(super) fn kill_server(&mut self) -> Result<()> {
+        for group in self.kill_except_commands()? {
+            let _ = killpg(group, Signal::SIGKILL);
+        }
+        Ok(())
+    }
+
+    /// Returns the killed children. Each led a process group, which includes its archive or restore command.
+    fn kill_except_commands(&mut self) -> Result<Vec<Pid>> {
+        let server = self.server()?;
+        // A stopped postmaster keeps the process IDs of its children from being reused.
+        let _ = server.signal(Signal::SIGSTOP);
+        let children = server.children();
+        for child in &children {
+            let _ = kill(*child, Signal::SIGKILL);
+        }
+        let _ = server.signal(Signal::SIGKILL);
+        server.request_stop();
+        // Only SIGKILL cancels a fork in progress, so the list can miss a child.
+        self.kill_survivors();
+        Ok(children)
+    }
+
+    /// A process that outlives its postmaster can wait forever for the lock of a killed one, and would keep the data directory in use.
+    fn kill_survivors(&self) {
+        for survivor in self.site.directory.attached_processes() {
+            let _ = kill(survivor, Signal::SIGKILL);
+        }
+    }
+
     /// Not part of a shutdown, so that it delays no switchover.
     pub(super) async fn record_sizes(&self) -> Result<()> {
         let Some(id) = self.stopped_intact else { return Ok(()) };
@@ -168,26 +201,6 @@ impl Postgresql {
 }
 
 impl Server {
-    /// Kills every process. One that waits for a disk exits later, but never runs again.
-    pub(super) fn kill(&mut self) {
-        for group in self.kill_except_commands() {
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
-
-    /// Returns the killed children. Each led a process group, which includes its archive or restore command.
-    fn kill_except_commands(&mut self) -> Vec<Pid> {
-        // A stopped postmaster forks nothing, and keeps the process IDs of its children from being reused.
-        let _ = self.signal(Signal::SIGSTOP);
-        let children = self.children();
-        for child in &children {
-            let _ = kill(*child, Signal::SIGKILL);
-        }
-        let _ = self.signal(Signal::SIGKILL);
-        self.request_stop();
-        children
-    }
-
     fn children(&self) -> Vec<Pid> {
         let Ok(postmaster) = self.pid() else { return Vec::new() };
         procfs::pids().into_iter().filter(|pid| procfs::stat(*pid).is_some_and(|it| it.parent == postmaster)).collect()
