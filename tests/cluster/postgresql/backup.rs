@@ -162,3 +162,19 @@ fn the_adoption_of_a_restored_backup_survives_a_power_loss() {
     assert_eq!(pair.sql("n1", "TABLE orders").as_deref(), Ok("1"));
     assert_eq!(inodes(pair, "n1"), before);
 }
+
+#[lab]
+fn the_guides_verification_tells_a_damaged_backup_from_a_good_one() {
+    let Some(reader) = Reader::new() else { return };
+    reader.set_up_archiving();
+    reader.pair.is_whole_with("n2");
+    assert_eq!(reader.back_up(), 1);
+    let guide = include_str!("../../../docs/guides/postgresql-add-replica.md");
+    let verify = guide.lines().find_map(|line| line.strip_prefix("n3# ").filter(|it| it.contains(" verify "))).unwrap();
+    let output = reader.run("n3", verify);
+    assert!(output.contains("status: ok"), "{output}");
+
+    reader.run("n3", "echo damage >$(find repository/backup -path '*/pg_data/*' -type f -size +0 | head -n 1)");
+    let output = reader.run("n3", verify);
+    assert!(output.contains("status: error"), "{output}");
+}
