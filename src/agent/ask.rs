@@ -81,6 +81,8 @@ pub enum AgentRequest {
     OutlastsStall,
     /// Reads the lineage of the node's copy of a database. Releases before 0.8.0 refuse it.
     Lineage(Box<Package>),
+    /// Has the node's Redis save any data that is in no file. Requires level 8.
+    Save(Box<Package>),
 }
 
 /// The response to an [`AgentRequest`].
@@ -118,4 +120,6 @@ pub enum AgentResponse {
     /// Whether the node's state disk is stalled, and it owns packages that are all healthy.
     OutlastsStall(bool),
     Lineage(Option<Lineage>),
+    /// Whether the data is on disk. None if the server did not tell.
+    Saved(Option<bool>),
 }

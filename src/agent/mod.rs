@@ -198,6 +198,7 @@ impl<P: Platform> Agent<P> {
                 part.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Journal)
             }
             Ok(AgentRequest::Lineage(package)) => AgentResponse::Lineage(self.platform.lineage(*package).await),
+            Ok(AgentRequest::Save(package)) => AgentResponse::Saved(self.platform.save_copy(*package).await),
             Ok(AgentRequest::Adopt(adoption)) => {
                 let result = self.platform.adopt_copy(*adoption).await;
                 result.map_or_else(|why| AgentResponse::No { why }, AgentResponse::Adopted)

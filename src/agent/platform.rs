@@ -15,7 +15,7 @@ use crate::engine::drift::FileTree;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
-use crate::engine::replication::{Adoption, CopyId, Lineage};
+use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
@@ -302,6 +302,16 @@ pub trait Platform: Clone + Send + Sync + 'static {
 
     /// Reads the lineage of this node's copy of a database.
     fn lineage(&self, _package: Package) -> impl Future<Output = Option<Lineage>> + Send {
+        async { None }
+    }
+
+    /// Has this node's Redis save any data that is in no file. Returns whether it is on disk, or none if the server did not tell.
+    fn save_copy(&self, _package: Package) -> impl Future<Output = Option<bool>> + Send {
+        async { None }
+    }
+
+    /// Looks for a Redis that pkgctl did not start, and that has the package's data. None if the search did not complete.
+    fn search_server(&self, _package: Package) -> impl Future<Output = Option<ServerSearch>> + Send {
         async { None }
     }
 

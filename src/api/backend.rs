@@ -92,6 +92,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { None }
     }
 
+    /// Has a node's Redis save any data that is in no file. Returns whether it is on disk, or none if the server did not tell.
+    fn save_copy(&self, _node: NodeId, _package: Package) -> impl Future<Output = Option<bool>> + Send {
+        async { None }
+    }
+
     /// Has a node verify its moved copy of a database. Returns the copy's id, or the reason for the refusal.
     fn adopt_copy(&self, _node: NodeId, _adoption: Adoption) -> impl Future<Output = Result<CopyId, String>> + Send {
         async { Err("this node cannot adopt copies".to_owned()) }

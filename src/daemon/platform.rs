@@ -33,7 +33,7 @@ use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
 use crate::engine::output::quoted;
-use crate::engine::replication::{Adoption, CopyId, Lineage};
+use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
@@ -63,7 +63,7 @@ use crate::package::{
     Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question, ResourceName, Thing,
 };
 use crate::resource::inspector::Inspector;
-use crate::resource::replica::Request;
+use crate::resource::replica::{CopyQuestion, Request};
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// The state directory of resource commands is writable by root and readable by all.
@@ -332,7 +332,15 @@ impl Platform for HostPlatform {
     }
 
     async fn lineage(&self, package: Package) -> Option<Lineage> {
-        needs::database::lineage(&package).await
+        needs::database::ask(CopyQuestion::Lineage, &package).await
+    }
+
+    async fn save_copy(&self, package: Package) -> Option<bool> {
+        needs::database::ask(CopyQuestion::Save, &package).await
+    }
+
+    async fn search_server(&self, package: Package) -> Option<ServerSearch> {
+        needs::database::ask(CopyQuestion::RunningServer, &package).await
     }
 
     async fn adopt_copy(&self, adoption: Adoption) -> Result<CopyId, String> {

@@ -13,6 +13,8 @@ use crate::package::probe::{Listener, Protocol};
 /// The states in `/proc/net` of a listening TCP socket and of an unconnected UDP socket.
 const LISTEN: &str = "0A";
 const UNCONNECTED: &str = "07";
+/// The flags of a listening Unix socket.
+const ACCEPTS_CONNECTIONS: &str = "00010000";
 /// A server opens its ports early, in one of its first processes. The limits bound the cost for a busy one.
 const PROCESSES_MAX: usize = 32;
 const DESCRIPTORS_MAX: usize = 256;
@@ -73,6 +75,13 @@ impl Listeners {
         on_port.filter(move |(other, _)| other.conflicts_with(wanted)).map(|(_, inode)| *inode)
     }
 
+    /// The addresses on which a process accepts TCP connections, whatever their ports.
+    pub(crate) fn tcp_addresses(&self, pid: Pid) -> Vec<SocketAddr> {
+        let inodes: BTreeSet<u64> = sockets(pid).collect();
+        let own = self.by_port.values().flatten().filter(|(_, inode)| inodes.contains(inode));
+        own.filter(|(listener, _)| listener.protocol == Protocol::Tcp).map(|(listener, _)| listener.address).collect()
+    }
+
     /// The fixed ports of these processes. One that they share with another process evidently causes no conflict.
     pub(crate) fn owned_by(&self, processes: &BTreeSet<Pid>) -> BTreeSet<Listener> {
         let inodes: BTreeSet<u64> = processes.iter().take(PROCESSES_MAX).flat_map(|pid| sockets(*pid)).collect();
@@ -81,7 +90,21 @@ impl Listeners {
     }
 }
 
-fn sockets(pid: Pid) -> impl Iterator<Item = u64> {
+/// The paths of the Unix sockets on which a process listens.
+pub(crate) fn unix_paths(pid: Pid) -> Vec<String> {
+    let inodes: BTreeSet<u64> = sockets(pid).collect();
+    let table = fs::read("/proc/net/unix").unwrap_or_default();
+    let path_of = |line: &str| {
+        // A path can contain spaces, and only an abstract name can contain an earlier slash.
+        let (columns, path) = line.split_once(" /")?;
+        let [_, _, _, flags, _, _, inode] = columns.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        (flags == ACCEPTS_CONNECTIONS && inodes.contains(&inode.parse().ok()?)).then(|| format!("/{path}"))
+    };
+    String::from_utf8_lossy(&table).lines().filter_map(path_of).collect()
+}
+
+/// The inodes of a process's first sockets.
+pub(crate) fn sockets(pid: Pid) -> impl Iterator<Item = u64> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     descriptors.take(DESCRIPTORS_MAX).filter_map(|descriptor| {
         let target = fs::read_link(descriptor.path()).ok()?;

@@ -1,28 +1,33 @@
-//! `pkgctl replica-inspector`: prints the obstacles to running a package's PostgreSQL or Redis on this node, or the lineage of
-//! its copy, as JSON. It changes nothing.
+//! `pkgctl replica-inspector`: prints the obstacles to running a package's PostgreSQL or Redis on this node, or the answer to a
+//! question about its copy, as JSON. It changes no data.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
 use super::{postgresql, redis};
-use crate::engine::replication::Lineage;
 use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
-use crate::resource::replica::{DEFINITION_VARIABLE, LINEAGE_VARIABLE};
+use crate::resource::replica::{CopyQuestion, DEFINITION_VARIABLE, QUESTION_VARIABLE};
 
 /// The entry point of `pkgctl replica-inspector`.
 pub fn run(_arguments: &[OsString]) -> ExitCode {
-    let package_in = |variable| serde_json::from_slice::<Package>(std::env::var(variable).ok()?.as_bytes()).ok();
-    if let Some(package) = package_in(LINEAGE_VARIABLE) {
-        println!("{}", serde_json::json!(lineage(&package)));
-        return ExitCode::SUCCESS;
-    }
-    let Some(findings) = package_in(DEFINITION_VARIABLE).as_ref().and_then(findings) else {
+    let output = input(DEFINITION_VARIABLE).and_then(|package| match input(QUESTION_VARIABLE) {
+        Some(question) => answer(question, &package),
+        None => findings(&package).map(|findings| json!(findings)),
+    });
+    let Some(output) = output else {
         eprintln!("pkgctl replica-inspector is an internal command started by the agent; nothing was done");
         return ExitCode::from(2);
     };
-    println!("{}", serde_json::json!(findings));
+    println!("{output}");
     ExitCode::SUCCESS
+}
+
+fn input<T: DeserializeOwned>(variable: &str) -> Option<T> {
+    serde_json::from_slice(std::env::var(variable).ok()?.as_bytes()).ok()
 }
 
 fn findings(package: &Package) -> Option<Vec<Finding>> {
@@ -34,10 +39,13 @@ fn findings(package: &Package) -> Option<Vec<Finding>> {
     }
 }
 
-fn lineage(package: &Package) -> Option<Lineage> {
-    match package.replicated()?.1 {
-        Replicated::Postgresql(database) => postgresql::lineage(database),
-        Replicated::Redis(server) => redis::lineage(server, package),
-        Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => None,
-    }
+fn answer(question: CopyQuestion, package: &Package) -> Option<Value> {
+    Some(match (package.replicated()?.1, question) {
+        (Replicated::Postgresql(database), CopyQuestion::Lineage) => json!(postgresql::lineage(database)),
+        (Replicated::Redis(server), CopyQuestion::Lineage) => json!(redis::lineage(server, package)),
+        (Replicated::Redis(server), CopyQuestion::Save) => json!(redis::save(server, package)),
+        (Replicated::Redis(server), CopyQuestion::RunningServer) => json!(redis::running_server(server)),
+        (Replicated::Postgresql(_), CopyQuestion::Save | CopyQuestion::RunningServer)
+        | (Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_), _) => Value::Null,
+    })
 }

@@ -15,9 +15,11 @@ use crate::package::{Check, Millis};
 pub(crate) const CONTROLLER: &str = "replica-controller";
 pub(crate) const ANCHOR: &str = "replica-anchor";
 pub(crate) const INSPECTOR: &str = "replica-inspector";
-/// The variables that ask the inspector for a package's findings, and for the lineage of its copy.
+/// The variables with the inspector's package, and with its [`CopyQuestion`] if it is not asked for findings.
 pub(crate) const DEFINITION_VARIABLE: &str = "PKG_DEFINITION";
-pub(crate) const LINEAGE_VARIABLE: &str = "PKG_LINEAGE_OF";
+pub(crate) const QUESTION_VARIABLE: &str = "PKG_QUESTION";
+/// How long the inspector waits for a snapshot.
+pub(crate) const SAVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(15);
 /// The inspector's time limit. It may read all WAL since the last checkpoint.
 pub(crate) const INSPECTION_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 /// The internal command that verifies a moved copy, and the variable with its input.
@@ -25,6 +27,17 @@ pub(crate) const ADOPTER: &str = "replica-adopter";
 pub(crate) const ADOPTION_VARIABLE: &str = "PKG_ADOPTION";
 /// It reads the metadata of every file.
 pub(crate) const ADOPTION_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// What the inspector can tell about the copy on its node. The answer is null if it cannot.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum CopyQuestion {
+    /// Where the data comes from.
+    Lineage,
+    /// Whether the running Redis has its data on disk, after it has been told to save what is not.
+    Save,
+    /// Which running Redis a takeover must stop.
+    RunningServer,
+}
 
 /// A message to a controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

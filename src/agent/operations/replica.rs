@@ -152,7 +152,7 @@ impl<P: Platform> KeeperHost<P> {
 
     async fn describe_copy(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Option<Details> {
         let pid = self.ops.pid(&copy_place(&target.package, &target.resource.name))?;
-        describe(self, consensus, &target.package, pid).await
+        describe(self, consensus, &target.package, pid, None).await
     }
 
     /// Records the end of the WAL before the release, so that only a copy that has all of it takes over (R15).

@@ -12,7 +12,9 @@ use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
 use crate::engine::command::Entry;
 use crate::engine::marker::Author;
-use crate::engine::replication::{Change, Details, Group, Monitor, Observation, Orders, controller_orders};
+use crate::engine::replication::{
+    Change, Details, Group, Monitor, Observation, Orders, ServerSearch, controller_orders,
+};
 use crate::engine::{Command, Feature, LogIndex, NodeId, Reply, SessionId, State, Token};
 use crate::package::{PackageName, ResourceName};
 use crate::raft::Consensus;
@@ -39,6 +41,7 @@ pub(crate) async fn monitor<P: Platform>(
     let mut monitor = Monitor::default();
     let mut known = None::<Observation>;
     let mut is_unit_masked = false;
+    let mut needs_search = false;
     let current = || consensus.read(|state| controller_orders(state, package, me));
     while let (Some(pid), Some(orders)) = (keeper_host.ops.pid(place), current()) {
         // The unit would restart a server that the controller stops, so this precedes the orders.
@@ -46,7 +49,8 @@ pub(crate) async fn monitor<P: Platform>(
             distribution_units::mask(platform, package, &units).await;
             is_unit_masked = true;
         }
-        let details = describe(keeper_host, consensus, package, pid).await;
+        let search = if needs_search { search(keeper_host, consensus, package).await } else { None };
+        let details = describe(keeper_host, consensus, package, pid, search).await;
         let description = consensus.read(|state| description(state, package, me, details?));
         // Without a known observation, the controller responds immediately.
         if description.is_some() {
@@ -67,6 +71,7 @@ pub(crate) async fn monitor<P: Platform>(
             }
             Either::Right(_) => continue,
         };
+        needs_search = seen.needs_search;
         let now = platform.now();
         let password = || platform.datagram_key().into();
         let (commands, by) = consensus.read(|state| {
@@ -91,16 +96,30 @@ pub(crate) async fn monitor<P: Platform>(
     }
 }
 
+/// Looks for a running server that has the data of the package's copy.
+async fn search<P: Platform>(
+    keeper_host: &KeeperHost<P>,
+    consensus: &Consensus<P::Rt, P::Peers>,
+    package: &PackageName,
+) -> Option<ServerSearch> {
+    let definition = consensus.read(|state| Some(state.packages.get(package)?.definition.clone()))?;
+    keeper_host.platform.search_server(definition).await
+}
+
 /// Gives a controller its current guidance, and returns its details.
 pub(crate) async fn describe<P: Platform>(
     keeper_host: &KeeperHost<P>,
     consensus: &Consensus<P::Rt, P::Peers>,
     package: &PackageName,
     pid: i32,
+    search: Option<ServerSearch>,
 ) -> Option<Details> {
     let is_leaving = keeper_host.ops.is_keeper_leaving.load(Ordering::Relaxed);
-    let guidance = consensus
+    let mut guidance = consensus
         .read(|state| Group::of(state, state.packages.get(package)?)?.guidance(consensus.node(), is_leaving))?;
+    if let Some((redis, search)) = guidance.redis.as_mut().zip(search) {
+        redis.running_server = search;
+    }
     keeper_host.platform.describe_replica(package, pid, guidance).await
 }
 

@@ -30,7 +30,7 @@ use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{ProposeError, RaftStatus, ReadError, Watch};
-use crate::resource::replica::{ADOPTION_WITHIN, INSPECTION_WITHIN};
+use crate::resource::replica::{ADOPTION_WITHIN, INSPECTION_WITHIN, SAVE_WITHIN};
 
 /// How long a write waits for a leader before it fails.
 const SUBMIT_WITHIN: Duration = Duration::from_secs(10);
@@ -70,6 +70,15 @@ impl<P: Platform> Backend for Agent<P> {
         let answer = self.fencer.call_agent(node, &AgentRequest::Lineage(Box::new(package)), INSPECTION_WITHIN).await;
         let Ok(AgentResponse::Lineage(lineage)) = answer else { return None };
         lineage
+    }
+
+    async fn save_copy(&self, node: NodeId, package: Package) -> Option<bool> {
+        if node == self.me {
+            return self.platform.save_copy(package).await;
+        }
+        let answer = self.fencer.call_agent(node, &AgentRequest::Save(Box::new(package)), SAVE_WITHIN * 2).await;
+        let Ok(AgentResponse::Saved(is_saved)) = answer else { return None };
+        is_saved
     }
 
     async fn adopt_copy(&self, node: NodeId, adoption: Adoption) -> Result<CopyId, String> {
@@ -332,6 +341,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
             | AgentResponse::Lineage(_)
+            | AgentResponse::Saved(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)
             | AgentResponse::Reloaded(_)

@@ -145,6 +145,7 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
             | AgentResponse::Lineage(_)
+            | AgentResponse::Saved(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)
             | AgentResponse::Reloaded(_)

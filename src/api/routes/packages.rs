@@ -24,7 +24,6 @@ use crate::engine::operator::Grant;
 use crate::engine::placement::Barred;
 use crate::engine::placement::move_target::{self, Choice, Refusal, Request};
 use crate::engine::placement::readiness::{ReadinessView, verdicts};
-use crate::engine::replication::Group;
 use crate::engine::state::{Eligibility, PackageEntry, State as ClusterState};
 use crate::engine::view::PackageView;
 use crate::engine::{Command, LogIndex, Rejected};
@@ -218,9 +217,8 @@ pub(super) async fn stop<D: Backend>(
 ) -> Answer<WithEffects<StopResponse>> {
     let package = name(&given)?;
     let awaits_takeover = request.scope != StopScope::Everywhere;
-    if !awaits_takeover && !request.force {
-        let refusal = backend.read(|state| Group::of(state, state.packages.get(&package)?)?.halt_refusal());
-        refusal.map_or(Ok(()), |why| Err(ApiError::conflict(why)))?;
+    if !request.force {
+        super::replicas::check_saved(&backend, &package, &request.scope).await?;
     }
     let affected = backend.read(|state| affected(state, |entry| awaits_takeover && entry.definition.name == package));
     let command = Command::StopPackage { package: package.clone(), scope: request.scope.clone() };

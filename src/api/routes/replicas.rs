@@ -11,6 +11,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::{CopyRequest, SeedRequest};
 use crate::api::types::{Changed, Examined};
+use crate::engine::command::StopScope;
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
@@ -54,7 +55,7 @@ pub(super) async fn seed<D: Backend>(
     if !has_served
         && let Some(definition) = backend.read(|state| Some(state.packages.get(&package)?.definition.clone()))
     {
-        // A second server would overwrite the files of one that the takeover misses.
+        // A second server would overwrite the files of one that the takeover cannot identify.
         check_redis(&backend, &definition, RUNNING_SERVER_KEY).await?;
     }
     if !has_served && !accept_loss {
@@ -158,6 +159,36 @@ pub(super) async fn check_redis<D: Backend>(backend: &D, package: &Package, key:
         }
     }
     Ok(())
+}
+
+/// Refuses a stop that would end every Redis server with the data, unless one of them has saved it. The servers are asked, because
+/// only an attempt shows whether a snapshot can be written.
+pub(super) async fn check_saved<D: Backend>(
+    backend: &D,
+    package: &PackageName,
+    scope: &StopScope,
+) -> Result<(), ApiError> {
+    let ending = backend.read(|state| {
+        let group = Group::of(state, state.packages.get(package)?).filter(|group| group.is_durable())?;
+        let servers = group.complete_servers();
+        let primary = state.name_of(*servers.first()?);
+        let ends_all = match scope {
+            StopScope::Everywhere => true,
+            StopScope::Owner => servers.len() == 1,
+            StopScope::Node(node) => servers.len() == 1 && node.as_str() == primary,
+        };
+        ends_all.then(|| (group.entry.definition.clone(), primary, servers))
+    });
+    let Some((definition, primary, servers)) = ending else { return Ok(()) };
+    let answers = join_all(servers.into_iter().map(|node| backend.save_copy(node, definition.clone()))).await;
+    // A hung primary proves nothing, and must not prevent its own stop.
+    if answers.first() != Some(&Some(false)) || answers.contains(&Some(true)) {
+        return Ok(());
+    }
+    Err(ApiError::conflict(format!(
+        "Redis on {primary} has writes that neither it nor a replica can save; free space in its directory, or discard them with \
+         `pkgctl halt {package} --force`"
+    )))
 }
 
 /// Refuses a seed from `chosen` if a reachable copy may have writes that it lacks.

@@ -13,6 +13,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::api::types::operations::{RestartRequest, RolloutStatus};
+use crate::engine::command::StopScope;
 use crate::engine::preflight::{restart_outage, start_outage, update_outage};
 use crate::engine::rollout::{Progress, Target};
 use crate::engine::state::{Desired, PackageEntry, State as ClusterState};
@@ -43,6 +44,7 @@ pub(super) async fn restart<D: Backend>(
     if let Some(definition) = checked {
         // A replica that restarts with another password than the primary's cannot follow it.
         super::replicas::check_redis(&backend, &definition, PASSWORD_KEY).await?;
+        super::replicas::check_saved(&backend, &package, &StopScope::Owner).await?;
         if let Some(why) = outage(&backend, &definition, true, &by).await? {
             return Err(refusal("restart", &package, &why));
         }

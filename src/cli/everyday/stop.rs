@@ -151,6 +151,7 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_d
     // A standby that is only down may return in time.
     let may_take_over = |node: &NodeView| node.eligible || (node.permitted && node.since.is_some());
     let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
+    let is_replicated = view.resources.iter().any(|one| one.resource.is_replicated());
     match (scope, &stopped.node, view.state) {
         (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
         // A node withdraws its report once its every-node resources have stopped.
@@ -165,6 +166,13 @@ fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_d
             view.headline()
         )),
         (_, _, StateWord::Awaiting) if view.owner.is_some() => super::run::running(view),
+        // A replica can turn out to lack writes only during the handover.
+        (StopScope::Owner | StopScope::Node(_), _, StateWord::Awaiting) if !stays_down && is_replicated => {
+            GoalStatus::Missed(format!(
+                "package '{name}' is stopped and no node can take over: {}; {again}",
+                view.reason
+            ))
+        }
         (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => GoalStatus::Reached(
             format!("package '{name}' is stopped and no node has taken over: {}; {again}", view.reason),
         ),

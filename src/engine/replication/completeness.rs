@@ -206,22 +206,14 @@ impl Group<'_> {
             && self.members().all(|other| other == node || is_leaving(other) || self.obstacle(other).is_some())
     }
 
-    /// Why a halt would discard data: neither the primary nor a complete replica can save it.
-    pub(crate) fn halt_refusal(self) -> Option<String> {
+    /// The running servers that have all of the data, the primary first. One of them must have saved it before they all stop.
+    pub(crate) fn complete_servers(self) -> Vec<NodeId> {
+        let is_running = |node: &NodeId| self.is_up(*node) && self.runs_copy(*node);
         // Between the steps of a switchover, no primary runs.
-        let primary =
-            self.stored.claim.map(|claim| claim.node).filter(|node| self.is_up(*node) && self.runs_copy(*node))?;
-        let is_unsaved = |node: NodeId| self.details(node).and_then(|it| it.redis).is_some_and(|it| it.is_unsaved);
-        let keeps_data = |node: NodeId| self.is_up(node) && self.obstacle(node).is_none() && !is_unsaved(node);
-        if !self.is_durable() || !is_unsaved(primary) || self.members().any(keeps_data) {
-            return None;
-        }
-        let package = &self.entry.definition.name;
-        Some(format!(
-            "Redis on {} has writes that neither it nor a replica can save; free space in its directory, or discard them with \
-             `pkgctl halt {package} --force`",
-            self.state.name_of(primary)
-        ))
+        let primary = self.stored.claim.map(|claim| claim.node).filter(is_running);
+        let Some(primary) = primary else { return Vec::new() };
+        let replicas = self.members().filter(|node| *node != primary && self.obstacle(*node).is_none());
+        std::iter::once(primary).chain(replicas.filter(is_running)).collect()
     }
 
     /// A pair cannot record a broken link while its nodes are partitioned, so the replica of a takeover may lack any writes.

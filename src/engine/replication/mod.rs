@@ -10,6 +10,7 @@
 //! - `history`: the facts that outlast a primary. `clients`: whether clients could reach a copy.
 //! - `adoption`: copies that were moved to another disk, and standbys that pkgctl has not made.
 //! - `redis`: the order of Redis copies by their data. `completeness`: which of them may be promoted at all.
+//! - `lineage`: what a first seed compares. `takeover`: the running Redis that it replaces.
 
 mod adoption;
 mod clients;
@@ -23,6 +24,7 @@ mod monitor;
 mod observation;
 mod orders;
 mod redis;
+mod takeover;
 mod view;
 mod warnings;
 
@@ -49,6 +51,7 @@ pub use self::observation::{Barrier, Binding, Content, CopyReport, Follower, Obs
 pub(crate) use self::orders::controller_orders;
 pub use self::orders::{Member, Orders, Upstream, orders};
 pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, StreamEnd};
+pub use self::takeover::{ServerAddress, ServerSearch};
 pub(crate) use self::view::replicas;
 pub use self::view::{ReplicaStatus, ReplicaView};
 pub use self::warnings::Warning;

@@ -19,6 +19,9 @@ pub struct Observation {
     pub port: Option<u16>,
     /// A server that pkgctl did not start is using the data.
     pub is_in_use: bool,
+    /// The controller waits for the agent to search for such a server.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_search: bool,
     /// Set while the kernel would kill the service at the end of the lease.
     pub binding: Option<Binding>,
     /// The claim whose primary the copy follows and has nearly caught up with.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::view::byte_count;
-use super::{Content, CopyId, Gap, Group, Replica, Role, SyncState, Warning, client_addresses};
+use super::{Content, CopyId, Gap, Group, Replica, Role, ServerSearch, SyncState, Warning, client_addresses};
 use crate::engine::{LogIndex, NodeId};
 use crate::package::kind::{RedisResource, Replicated};
 
@@ -37,9 +37,6 @@ pub(crate) struct RedisDetails {
     pub is_recovered: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gap: Option<Gap>,
-    /// It has writes that are in no file, and might fail to save them.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_unsaved: bool,
 }
 
 /// Whether the server can write its data to disk.
@@ -99,6 +96,9 @@ pub(crate) struct RedisGuidance {
     /// The latest claim, and the data that its copy had then.
     #[serde(default)]
     pub promotion: Option<(LogIndex, StreamEnd)>,
+    /// The agent replaces it with the result of a search while the controller asks for one.
+    #[serde(default)]
+    pub running_server: ServerSearch,
 }
 
 impl<'s> Group<'s> {
@@ -124,6 +124,7 @@ impl<'s> Group<'s> {
             is_durable: self.is_durable(),
             stale_replicas,
             promotion: self.stored.claim.map(|claim| claim.index).zip(self.history().promoted_with),
+            running_server: ServerSearch::Pending,
         })
     }
 

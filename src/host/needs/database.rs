@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
-use crate::engine::replication::{Adoption, CopyId, Lineage};
+use crate::engine::replication::{Adoption, CopyId};
 use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
 use crate::resource::replica::{
-    ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR, LINEAGE_VARIABLE,
+    ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, CopyQuestion, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR,
+    QUESTION_VARIABLE,
 };
 
 type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
@@ -31,7 +34,7 @@ pub(crate) async fn findings(package: &Package) -> Vec<Finding> {
         Replicated::Redis(_) => "Redis",
         Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => return Vec::new(),
     };
-    let inspection = join_or_start(serde_json::json!(package).to_string());
+    let inspection = join_or_start(json!(package).to_string());
     timeout(CHECK_TIMEOUT, inspection).await.ok().flatten().unwrap_or_else(|| {
         vec![Finding::incomplete(
             resource.name.clone(),
@@ -49,26 +52,26 @@ fn join_or_start(definition: String) -> Inspection {
 }
 
 async fn inspect(definition: String) -> Option<Vec<Finding>> {
-    serde_json::from_slice(&run(INSPECTOR, (DEFINITION_VARIABLE, definition), INSPECTION_WITHIN).await?).ok()
+    serde_json::from_slice(&run(INSPECTOR, &[(DEFINITION_VARIABLE, definition)], INSPECTION_WITHIN).await?).ok()
 }
 
-/// The lineage of the copy on this node. None if there is no copy, or if it cannot be read.
-pub(crate) async fn lineage(package: &Package) -> Option<Lineage> {
-    let output = run(INSPECTOR, (LINEAGE_VARIABLE, serde_json::json!(package).to_string()), INSPECTION_WITHIN).await?;
-    serde_json::from_slice(&output).ok()?
+/// The inspector's answer about the copy on this node. None if it has none.
+pub(crate) async fn ask<T: DeserializeOwned>(question: CopyQuestion, package: &Package) -> Option<T> {
+    let input = [(DEFINITION_VARIABLE, json!(package).to_string()), (QUESTION_VARIABLE, json!(question).to_string())];
+    serde_json::from_slice(&run(INSPECTOR, &input, INSPECTION_WITHIN).await?).ok()?
 }
 
 /// Verifies the copy on this node and accepts it locally. Returns its id.
 pub(crate) async fn adopt(adoption: &Adoption) -> Result<CopyId, String> {
-    let output = run(ADOPTER, (ADOPTION_VARIABLE, serde_json::json!(adoption).to_string()), ADOPTION_WITHIN).await;
+    let output = run(ADOPTER, &[(ADOPTION_VARIABLE, json!(adoption).to_string())], ADOPTION_WITHIN).await;
     let result = output.and_then(|output| serde_json::from_slice(&output).ok());
     result.unwrap_or_else(|| Err("the check of its files did not complete; retry".to_owned()))
 }
 
 /// Returns the output of an internal command. Unlike the arguments, its environment is hidden from other users.
-async fn run(role: &str, (variable, input): (&str, String), limit: Duration) -> Option<Vec<u8>> {
+async fn run(role: &str, variables: &[(&str, String)], limit: Duration) -> Option<Vec<u8>> {
     let mut command = Command::new("/proc/self/exe");
-    command.arg(role).env(variable, input).env_remove("TMPDIR");
+    command.arg(role).envs(variables.iter().cloned()).env_remove("TMPDIR");
     command.current_dir("/").stdin(Stdio::null()).kill_on_drop(true);
     Some(timeout(limit, command.output()).await.ok()?.ok()?.stdout)
 }

@@ -12,7 +12,7 @@ use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::{Millis, Thing};
 
-/// The key of the finding about a server that a takeover would miss.
+/// The key of the finding that a takeover cannot tell which server to stop.
 pub(crate) const RUNNING_SERVER_KEY: &str = "port";
 /// The key of the finding that the running server has another password than its file.
 pub(crate) const PASSWORD_KEY: &str = "requirepass";

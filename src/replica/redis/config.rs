@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 use super::connection::{Endpoint, Login};
+use crate::engine::replication::ServerAddress;
 
 const INCLUDE_DEPTH_MAX: usize = 16;
 const SNAPSHOT_DEFAULT: &str = "dump.rdb";
@@ -50,6 +51,15 @@ impl BoundAddress {
             literal => literal.parse().ok()?,
         };
         Some(Self { ip, is_optional: word.starts_with('-') })
+    }
+}
+
+/// The address at which this node reaches a socket that is bound to `bound`.
+pub(super) fn local_address(bound: IpAddr) -> IpAddr {
+    match bound {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
     }
 }
 
@@ -220,13 +230,13 @@ impl Config {
     /// How the controller reaches the server on its own node, whose address is `node`. `own` are the node's permanent addresses.
     /// Any other would lead to another node's server, for example if the file was copied from there.
     pub(super) fn endpoint(&self, node: IpAddr, own: &[IpAddr]) -> Endpoint {
-        let mut candidates = self.bound_addresses().into_iter().map(|bound| match bound.ip {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-            ip => ip,
-        });
+        let mut candidates = self.bound_addresses().into_iter().map(|bound| local_address(bound.ip));
         let address = candidates.find(|ip| ip.is_loopback() || own.contains(ip)).unwrap_or(node);
-        Endpoint { address: SocketAddr::new(address, self.port()), login: self.login() }
+        self.endpoint_at(ServerAddress::Tcp(SocketAddr::new(address, self.port())))
+    }
+
+    pub(super) fn endpoint_at(&self, address: ServerAddress) -> Endpoint {
+        Endpoint { address, login: self.login() }
     }
 
     /// The default user is preferred, because the replicas' user often may only replicate.

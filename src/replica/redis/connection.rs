@@ -1,21 +1,23 @@
 //! The control connection to a server. It stays open, even after a timeout, because clients may exhaust `maxclients` meanwhile.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, RedisConnectionInfo, RedisError, cmd};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::reading::Reading;
 use crate::engine::output::quoted;
+use crate::engine::replication::ServerAddress;
 
 /// Where a server listens, and how to log in.
 #[derive(Clone)]
 pub(super) struct Endpoint {
-    pub address: SocketAddr,
+    pub address: ServerAddress,
     pub login: Option<Login>,
 }
 
@@ -32,7 +34,7 @@ pub(super) enum Failure {
     #[error("Redis did not answer within {}", humantime::format_duration(*.0))]
     Silent(Duration),
     #[error("Redis does not listen on {0}")]
-    NotListening(SocketAddr),
+    NotListening(ServerAddress),
     #[error("Redis has closed the control connection, as it does while maxclients is exhausted")]
     Disconnected,
     #[error("Redis is loading its data")]
@@ -114,12 +116,26 @@ impl Connection {
     }
 }
 
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+async fn open_stream(address: &ServerAddress) -> io::Result<Box<dyn Stream>> {
+    match address {
+        ServerAddress::Tcp(address) => {
+            let stream = TcpStream::connect(address).await?;
+            let _ = stream.set_nodelay(true);
+            Ok(Box::new(stream))
+        }
+        ServerAddress::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+    }
+}
+
 async fn connect(endpoint: &Endpoint) -> Result<MultiplexedConnection, Failure> {
-    let stream = TcpStream::connect(endpoint.address).await.map_err(|error| match error.kind() {
+    let stream = open_stream(&endpoint.address).await.map_err(|error| match error.kind() {
         ErrorKind::ConnectionReset => Failure::Disconnected,
-        _ => Failure::NotListening(endpoint.address),
+        _ => Failure::NotListening(endpoint.address.clone()),
     })?;
-    let _ = stream.set_nodelay(true);
     let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
     let limits = AsyncConnectionConfig::new().set_response_timeout(None);
     let (mut connection, transport) = MultiplexedConnection::new_with_config(&settings, stream, limits).await?;

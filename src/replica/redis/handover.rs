@@ -7,7 +7,7 @@
 //!
 //! The demotion goes ahead even if the replica is behind. The final offset is reported, and R19 then prefers this copy.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -17,6 +17,7 @@ use super::connection::{Connection, Endpoint, Failure};
 use super::reading::Reading;
 use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis};
 use crate::engine::BootTime;
+use crate::engine::replication::ServerAddress;
 use crate::host::clock::boot_now;
 use crate::replica::driver::log;
 
@@ -40,6 +41,13 @@ enum CatchUp {
     TimedOut,
     /// No replica is connected, or none makes progress.
     Stalled,
+}
+
+/// A replica that may take over.
+struct Successor {
+    /// The primary lists it by this address.
+    ip: IpAddr,
+    connection: Connection,
 }
 
 impl Redis {
@@ -78,19 +86,22 @@ impl Redis {
     }
 
     /// The target of a switchover or, without one, every replica. Any one of those can take over.
-    fn successors(&mut self) -> Result<Vec<Connection>> {
+    fn successors(&mut self) -> Result<Vec<Successor>> {
         let login = self.server()?.connection.endpoint.login.clone();
         let Some(guidance) = self.guidance() else { return Ok(Vec::new()) };
         let replicas = guidance.redis.iter().flat_map(|redis| &redis.replicas);
         let awaited = replicas.filter(|(id, _)| guidance.stop.target.is_none_or(|target| target == *id));
-        let connect = |address: SocketAddr| Connection::new(Endpoint { address, login: login.clone() });
+        let connect = |address: SocketAddr| Successor {
+            ip: address.ip(),
+            connection: Connection::new(Endpoint { address: ServerAddress::Tcp(address), login: login.clone() }),
+        };
         Ok(awaited.map(|(_, address)| connect(*address)).collect())
     }
 
     /// Waits until one of the replicas has the offset of `goal`.
     async fn await_replicas(
         &mut self,
-        replicas: &mut [Connection],
+        replicas: &mut [Successor],
         goal: &Reading,
         deadline: BootTime,
     ) -> Result<CatchUp> {
@@ -119,14 +130,14 @@ impl Redis {
     /// The highest offset that a replica has in the history of `goal`; none if no replica is connected.
     ///
     /// A replica's own answer is up to a second newer than its acknowledgement, but it may refuse the connection.
-    async fn confirmed_offset(&mut self, replicas: &mut [Connection], goal: &Reading) -> Result<Option<u64>> {
+    async fn confirmed_offset(&mut self, replicas: &mut [Successor], goal: &Reading) -> Result<Option<u64>> {
         // A script may keep the primary from answering. The replicas still receive its earlier writes.
         let primary = self.server()?.connection.read(REPLICA_ANSWERS_WITHIN).await;
         let acknowledgements = &primary.as_ref().unwrap_or(goal).replicas;
         let mut confirmed = None;
         for replica in replicas {
-            let Some(acknowledged) = acknowledgements.get(&replica.endpoint.address.ip()) else { continue };
-            let answer = replica.read(REPLICA_ANSWERS_WITHIN).await.ok();
+            let Some(acknowledged) = acknowledgements.get(&replica.ip) else { continue };
+            let answer = replica.connection.read(REPLICA_ANSWERS_WITHIN).await.ok();
             let own = answer.filter(|reading| reading.history == goal.history).map(|reading| reading.offset);
             confirmed = confirmed.max(Some(*acknowledged)).max(own);
         }

@@ -139,7 +139,7 @@ impl Redis {
     }
 
     async fn saving(&mut self, reading: &Reading) -> Result<Saving> {
-        if !reading.has_failed_to_save {
+        if !reading.has_failed_to_save() {
             return Ok(Saving::Works);
         }
         if reading.upstream.is_some() {

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use super::append_only::is_snapshot_newer;
 use super::config::Config;
-use super::other_servers::read_server;
+use super::connection::Connection;
+use super::other_servers::{configured_connection, read_server, search};
 use super::reading::{Reading, history_of};
 use super::snapshot::{self, Header};
 use super::takeover::is_own_file;
-use crate::engine::replication::{Branch, Lineage};
+use crate::engine::replication::{Branch, Lineage, ServerSearch};
 use crate::package::Package;
 use crate::package::kind::RedisResource;
 
@@ -17,8 +18,14 @@ use crate::package::kind::RedisResource;
 pub(in crate::replica) fn lineage(redis: &RedisResource, package: &Package) -> Option<Lineage> {
     let mut config = Config::read(Path::new(&redis.config)).ok()?;
     config.separate_append_only_files();
-    let running = read_server(&config, package).ok().filter(|it| is_own_file(redis, &it.config_file) && !it.is_loading);
-    Some(running.map_or_else(|| of_files(&config), |reading| of_server(&reading)))
+    let running = match search(redis, &config) {
+        Ok(ServerSearch::Found { address, .. }) => read_server(Connection::new(config.endpoint_at(address))).ok(),
+        Ok(ServerSearch::Nothing | ServerSearch::Pending | ServerSearch::Ambiguous(_)) | Err(_) => {
+            let reading = configured_connection(&config, package).and_then(read_server);
+            reading.ok().filter(|reading| is_own_file(redis, &reading.config_file))
+        }
+    };
+    Some(running.filter(|it| !it.is_loading).map_or_else(|| of_files(&config), |reading| of_server(&reading)))
 }
 
 fn of_server(reading: &Reading) -> Lineage {

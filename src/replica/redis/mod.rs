@@ -14,7 +14,7 @@
 //! - `start`: starts and stops the server. `stop_note`, `note`: what outlasts a stop.
 //! - `takeover`: stops a server that pkgctl did not start. `other_servers`: what the inspector sees of a server.
 //! - `append_only`: the files that a start loads. `protection`: gaps in the data. `kept`: files that would be overwritten.
-//! - `lineage`, `snapshot`: what a seed compares.
+//! - `lineage`, `snapshot`: what a seed compares. `save`: what precedes a halt.
 //! - `handover`: the demotion. `health`: the check of each pass.
 //! - `config`, `requirements`: the configuration file, and what it must satisfy.
 //! - `process`, `connection`, `reading`: the server's process, its control connection, and its state.
@@ -32,6 +32,7 @@ mod process;
 mod protection;
 mod reading;
 mod requirements;
+mod save;
 mod snapshot;
 mod start;
 mod stop_note;
@@ -47,10 +48,12 @@ use tokio::time::sleep;
 use self::config::Config;
 use self::connection::{Connection, Failure};
 pub(super) use self::lineage::lineage;
+pub(super) use self::other_servers::running_server;
 use self::process::Process;
 use self::protection::Protection;
 use self::reading::Reading;
 pub(super) use self::requirements::findings;
+pub(super) use self::save::save;
 use self::start::FailedStart;
 use self::stop_note::StopNote;
 use self::takeover::Takeover;

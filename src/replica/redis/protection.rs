@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::append_only::{RunNote, free_bytes, has_space};
-use super::config::Config;
+use super::append_only::{RunNote, has_space};
 use super::connection::Failure;
 use super::reading::{AppendOnlyFile, Reading};
-use super::{COMMAND_WITHIN, NO_PRIMARY, Redis, kept};
+use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, kept};
 use crate::engine::replication::{Gap, Upstream};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::{boot_now, wall_now};
@@ -96,19 +95,6 @@ fn has_begun_resynchronization(previous: &Reading, reading: &Reading) -> bool {
     has_failed || reading.is_loading || reading.upstream.is_some_and(|upstream| upstream.is_resynchronizing)
 }
 
-/// Whether the server has writes that are in no file, and that a stop might fail to save.
-fn is_unsaved(reading: &Reading, config: &Config) -> bool {
-    match reading.append_only_file {
-        AppendOnlyFile::Current | AppendOnlyFile::Rewriting => false,
-        AppendOnlyFile::Failing => reading.has_failed_to_append,
-        AppendOnlyFile::Off => {
-            // A snapshot is rarely larger than the data in memory.
-            let lacks_space = || free_bytes(config).is_ok_and(|free| free < reading.used_memory_bytes);
-            reading.has_changed_since_snapshot && (reading.has_failed_to_save || lacks_space())
-        }
-    }
-}
-
 impl Redis {
     /// Evaluates a reading, and reports the result.
     pub(super) fn protect(&mut self, reading: &Reading) -> Result<()> {
@@ -118,6 +104,8 @@ impl Redis {
         let followed = protection.note.followed;
         protection.advance(reading);
         protection.note.followed = match reading.upstream {
+            // The promotion's claim has outdated the earlier one, and a write of the note would delay the switchover.
+            None if server.phase == Phase::Primary => followed,
             None => None,
             Some(_) if reading.is_linked() && !reading.is_replica_of(NO_PRIMARY) => claim.or(followed),
             Some(_) => followed,
@@ -131,14 +119,12 @@ impl Redis {
             });
             protection.recorded = is_written.then_some(protection.note);
         }
-        let is_unsaved = is_unsaved(reading, &server.config);
         let kept = kept::list(&server.config);
         let mut details = self.shared.details.borrow_mut();
         details.kept_files = kept.iter().map(|set| set.display().to_string()).collect();
         let redis = details.redis.get_or_insert_default();
         redis.appends = Some(reading.append_only_file != AppendOnlyFile::Off);
         redis.gap = gap;
-        redis.is_unsaved = is_unsaved;
         Ok(())
     }
 

@@ -10,6 +10,8 @@ use crate::engine::replication::{Branch, StreamEnd};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
     pub config_file: String,
+    /// In the server's own PID namespace.
+    pub process: Option<u64>,
     pub is_loading: bool,
     pub is_client_limit_reached: bool,
     /// Under the policy `noeviction`, it refuses writes that need more memory.
@@ -17,10 +19,12 @@ pub(super) struct Reading {
     /// The replicas that count towards `min-replicas-to-write`, if that is set.
     pub good_replicas: Option<u64>,
     pub append_only_file: AppendOnlyFile,
-    /// The last snapshot, or the last write to the append-only file, has failed.
-    pub has_failed_to_save: bool,
     pub has_failed_to_append: bool,
     pub has_changed_since_snapshot: bool,
+    /// The snapshots that have been begun, and whether one is being written.
+    pub snapshots: u64,
+    pub is_saving: bool,
+    pub has_failed_snapshot: bool,
     pub used_memory_bytes: u64,
     pub keys: u64,
     /// None on a primary.
@@ -85,18 +89,21 @@ impl Reading {
         let connections = fields.number("connected_clients")? + fields.number("connected_slaves")?;
         Some(Self {
             config_file: fields.text("config_file")?.to_owned(),
+            process: fields.number("process_id"),
             is_loading: fields.is("loading", "1") || fields.is("async_loading", "1"),
             is_client_limit_reached: connections >= limit,
             is_memory_limit_reached: is_memory_limit_reached(&fields),
             good_replicas: fields.number("min_slaves_good_slaves"),
             append_only_file: AppendOnlyFile::parse(&fields),
-            has_failed_to_save: fields.is("rdb_last_bgsave_status", "err") || fields.is("aof_last_write_status", "err"),
             keys: fields.numbered("db").filter_map(|database| database.number("keys")).sum(),
             upstream,
             history: history_of(fields.text("master_replid")?)?,
             previous_history: previous_history(&fields),
             has_failed_to_append: fields.is("aof_last_write_status", "err"),
             has_changed_since_snapshot: !fields.is("rdb_changes_since_last_save", "0"),
+            snapshots: fields.number("rdb_saves").unwrap_or_default(),
+            is_saving: fields.is("rdb_bgsave_in_progress", "1"),
+            has_failed_snapshot: fields.is("rdb_last_bgsave_status", "err"),
             used_memory_bytes: fields.number("used_memory").unwrap_or_default(),
             offset: fields.number("master_repl_offset")?,
             has_backlog: fields.is("repl_backlog_active", "1"),
@@ -108,6 +115,11 @@ impl Reading {
                 .filter_map(|replica| Some((replica.text("ip")?.parse().ok()?, replica.number("offset")?)))
                 .collect(),
         })
+    }
+
+    /// Whether the last snapshot, or the last write to the append-only file, has failed.
+    pub(super) fn has_failed_to_save(&self) -> bool {
+        self.has_failed_snapshot || self.has_failed_to_append
     }
 
     /// Whether the server is a replica that has been told to follow this address.
@@ -198,7 +210,7 @@ pub(super) mod tests {
         let reading = Reading::parse(&format!("{COMMON}{replicas}")).unwrap();
         assert_eq!((reading.upstream, reading.keys, reading.history, reading.offset), (None, 5, 0xff, 900));
         assert_eq!(reading.replicas, BTreeMap::from([("fd00::2".parse().unwrap(), 886)]));
-        assert!(reading.is_client_limit_reached && reading.has_failed_to_save && !reading.is_loading);
+        assert!(reading.is_client_limit_reached && reading.has_failed_to_save() && !reading.is_loading);
     }
 
     #[test]

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use nix::unistd::Pid;
 
 use super::config::Config;
 use super::connection::Failure;
-use super::other_servers;
+use super::other_servers::{block_on, configured_connection, read_server, search};
 use super::process::{self, Output, Process};
-use crate::engine::replication::client_addresses;
+use crate::engine::replication::{ServerSearch, client_addresses};
 use crate::package::kind::{PASSWORD_KEY, RUNNING_SERVER_KEY, RedisResource};
 use crate::package::{Finding, Package, ResourceName};
 use crate::replica::tool;
@@ -48,8 +47,8 @@ pub(super) enum Unmet {
     Renamed(&'static str),
     #[error("Redis does not listen on the package's address {0}")]
     NotBound(IpAddr),
-    #[error("a Redis that uses the data directory is running as process {process}, but does not listen on port {port}")]
-    OtherServer { process: Pid, port: u16 },
+    #[error("{0}")]
+    AmbiguousServer(String),
     #[error("the running Redis does not accept the password in its configuration file")]
     Password,
 }
@@ -69,10 +68,8 @@ impl Unmet {
             Self::NotPersistent => format!("add that line to {file} and restart the package, or remove 'persistent'"),
             Self::Renamed(_) => format!("remove that `rename-command` from {file}, and restrict clients with an ACL"),
             Self::LoopbackOnly | Self::NotBound(_) => format!("add `bind * -::*` to {file}"),
-            Self::OtherServer { port, .. } => {
-                format!(
-                    "run `CONFIG SET port {port}` on it so that pkgctl can take it over, or stop it with `SHUTDOWN SAVE`"
-                )
+            Self::AmbiguousServer(_) => {
+                "stop each with `SHUTDOWN SAVE`, and start those of other instances again after the seed".to_owned()
             }
             Self::Password => format!("set the same password in {file} and on the running server, on every node"),
             Self::Protected => format!("set `requirepass` in {file}, or give the ACL user `default` a password"),
@@ -84,7 +81,7 @@ impl Unmet {
             Self::Version(_) => "server",
             Self::NotPersistent => "persistent",
             Self::Password => PASSWORD_KEY,
-            Self::OtherServer { .. } => RUNNING_SERVER_KEY,
+            Self::AmbiguousServer(_) => RUNNING_SERVER_KEY,
             Self::Syntax(_)
             | Self::Tls
             | Self::Cluster
@@ -170,15 +167,14 @@ fn inspect(redis: &RedisResource, package: &Package) -> Result<Vec<Unmet>> {
         return Ok(Vec::new());
     }
     let config = Config::read(Path::new(&redis.config))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let tasks = tokio::task::LocalSet::new();
-    let mut unmet = Vec::from_iter(tasks.block_on(&runtime, test(redis, &credentials, &config))?);
-    unmet.extend(tasks.block_on(&runtime, test_directory(redis, &credentials, &config))?);
+    let mut unmet = Vec::from_iter(block_on(test(redis, &credentials, &config))?);
+    unmet.extend(block_on(test_directory(redis, &credentials, &config))?);
     unmet.extend(unmet_by(&config, redis.persistent));
     if !unmet.contains(&Unmet::Tls) {
-        let other = other_servers::unreachable(redis, &config);
-        unmet.extend(other.map(|process| Unmet::OtherServer { process, port: config.port() }));
-        let failure = other_servers::read_server(&config, package).err().and_then(|error| error.downcast().ok());
+        if let ServerSearch::Ambiguous(why) = search(redis, &config)? {
+            unmet.push(Unmet::AmbiguousServer(why));
+        }
+        let failure = read_server(configured_connection(&config, package)?).err().and_then(|it| it.downcast().ok());
         if matches!(failure, Some(Failure::NotLoggedIn)) {
             unmet.push(Unmet::Password);
         }

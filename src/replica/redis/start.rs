@@ -15,7 +15,7 @@ use super::process::{Output, Process};
 use super::protection::{Protection, Repair};
 use super::reading::{AppendOnlyFile, Reading};
 use super::stop_note::StopNote;
-use super::takeover::Port;
+use super::takeover::{self, Port};
 use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, Server, requirements};
 use crate::engine::BootTime;
 use crate::engine::replication::{Binding, Holdings, Orders};
@@ -77,9 +77,10 @@ impl Redis {
             bail!("{unmet}; {}", unmet.remedy(&self.resource));
         }
         let endpoint = config.endpoint(guidance.address, &permanent_addresses(&guidance.client_addresses)?);
-        if self.take_over(&config, &endpoint, orders).await? == Port::InUse {
+        if self.take_over(&config, &endpoint, &guidance, orders).await? == Port::InUse {
             return Ok(STEADY);
         }
+        self.shared.observe(|seen| seen.needs_search = false);
         self.create_socket_directory(&config)?;
         let start = Start { is_durable: guidance.is_durable, is_seed: orders.is_seed(), last_stop: self.restored };
         let note = append_only::prepare(&mut config, start)?;
@@ -156,6 +157,7 @@ impl Redis {
     async fn finish_start(&mut self, reading: &Reading) -> Result<()> {
         let server = self.server()?;
         test_permissions(&mut server.connection).await?;
+        takeover::verify(&server.config, reading)?;
         StopNote::remove(&server.config).context("cannot remove the note of the last stop")?;
         server.phase = Phase::Replica;
         if let Some(note) = self.restored.take_if(|note| note.keys != reading.keys) {

@@ -1,21 +1,25 @@
 //! Takes the data over from a server that pkgctl did not start, such as that of the distribution's unit.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use serde::{Deserialize, Serialize};
 
 use super::append_only::RunNote;
 use super::config::Config;
 use super::connection::{Connection, Endpoint, Failure};
 use super::reading::{AppendOnlyFile, Reading};
+use super::requirements::Unmet;
 use super::start::inode;
 use super::stop_note::StopNote;
-use super::{COMMAND_WITHIN, Redis};
-use crate::engine::replication::Orders;
+use super::{COMMAND_WITHIN, Redis, note};
+use crate::engine::replication::{Orders, RedisGuidance, ServerAddress, ServerSearch};
 use crate::package::kind::RedisResource;
 use crate::replica::driver::log;
+
+/// Writes pause from the count of the keys until the shutdown, or for this long if the controller dies in between.
+const PAUSE_MS: &str = "30000";
 
 /// Whether the server can be started.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,33 +28,53 @@ pub(super) enum Port {
     InUse,
 }
 
-/// The state of the snapshot before the other server was told to save it.
-#[derive(Clone, Copy)]
+/// The other server, and the state of the snapshot before it was told to save it.
+#[derive(Clone)]
 pub(super) struct Takeover {
+    address: ServerAddress,
     snapshot_inode: Option<u64>,
 }
 
+/// What the first server must load. It is a file, because a failed start is retried, even after a reboot.
+#[derive(Serialize, Deserialize)]
+struct TakeoverNote {
+    keys: u64,
+}
+
+fn note_path(config: &Config) -> PathBuf {
+    config.snapshot().with_added_extension("pkgctl-takeover")
+}
+
+/// The outcome of looking for another server.
+enum Other {
+    None,
+    /// It is not known yet.
+    Unknown,
+    Running(Box<(Connection, Reading)>),
+}
+
 impl Redis {
-    /// One pass towards stopping another server that runs on the configuration file.
-    pub(super) async fn take_over(&mut self, config: &Config, endpoint: &Endpoint, orders: &Orders) -> Result<Port> {
-        let found = match self.find_other_server(endpoint).await {
-            // The shutdown of an earlier pass is still in progress.
-            Err(error) if self.takeover.is_some() && error.is::<Failure>() => return Ok(Port::InUse),
-            found => found?,
-        };
-        let Some((mut other, reading)) = found else {
-            if let Some(takeover) = self.takeover {
-                // A save replaces the file.
-                if inode(&config.snapshot()) == takeover.snapshot_inode {
-                    bail!(
-                        "the former Redis has not saved its data as {}; move its snapshot there, or correct `dir` and `dbfilename`",
-                        config.snapshot().display()
-                    );
-                }
-                self.takeover = None;
-                keep_snapshot(config);
+    /// One pass towards stopping another server that runs on the configuration file or the snapshot.
+    pub(super) async fn take_over(
+        &mut self,
+        config: &Config,
+        endpoint: &Endpoint,
+        guidance: &RedisGuidance,
+        orders: &Orders,
+    ) -> Result<Port> {
+        if let Some(takeover) = self.takeover.clone() {
+            match Connection::new(config.endpoint_at(takeover.address)).read(COMMAND_WITHIN).await {
+                Err(Failure::NotListening(_)) => return self.finish_takeover(config, takeover.snapshot_inode),
+                // The shutdown of an earlier pass is still in progress.
+                Err(_) => return Ok(Port::InUse),
+                // That pass was cancelled before the shutdown, or a unit has restarted the server.
+                Ok(_) => self.takeover = None,
             }
-            return Ok(Port::Free);
+        }
+        let (mut other, reading) = match self.find_other_server(config, endpoint, guidance, orders).await? {
+            Other::None => return Ok(Port::Free),
+            Other::Unknown => return Ok(Port::InUse),
+            Other::Running(found) => *found,
         };
         // Only a seed decides which data is kept.
         let has_role = orders.state.is_some() || orders.upstream.is_some();
@@ -76,39 +100,106 @@ impl Redis {
         StopNote::remove(config)?;
         RunNote::remove(config)?;
         self.set_activity(Some("saving the data of the running server".to_owned()));
-        self.takeover.get_or_insert(Takeover { snapshot_inode: inode(&config.snapshot()) });
+        let address = other.endpoint.address.clone();
+        self.takeover = Some(Takeover { address, snapshot_inode: inode(&config.snapshot()) });
+        if let Err(error) = self.shut_down(&mut other, config).await {
+            self.takeover = None;
+            let _ = other.run(&["CLIENT", "UNPAUSE"], COMMAND_WITHIN).await;
+            note::remove(&note_path(config))?;
+            return Err(error.context("cannot stop the running Redis; save and stop it yourself"));
+        }
+        Ok(Port::InUse)
+    }
+
+    /// Notes how many keys the server has, and tells it to save them and exit.
+    async fn shut_down(&self, server: &mut Connection, config: &Config) -> Result<()> {
+        let is_paused = server.run(&["CLIENT", "PAUSE", PAUSE_MS, "WRITE"], COMMAND_WITHIN).await.is_ok();
+        let keys = server.read(COMMAND_WITHIN).await?.keys;
+        // An ACL that predates the file may deny the pause. Clients can then delete keys until the end.
+        let keys = if is_paused { keys } else { keys.min(1) };
+        note::write(&note_path(config), &TakeoverNote { keys })?;
         // A signal would save the data only if the server has `save` rules.
-        match other.run(&["SHUTDOWN", "SAVE"], self.shared.timeout.get()).await {
-            Ok(()) | Err(Failure::Disconnected) => Ok(Port::InUse),
-            Err(failure) => {
-                self.takeover = None;
-                Err(failure).context("cannot stop the running Redis; save and stop it yourself")
-            }
+        match server.run(&["SHUTDOWN", "SAVE"], self.shared.timeout.get()).await {
+            Ok(()) | Err(Failure::Disconnected) => Ok(()),
+            Err(failure) => Err(failure.into()),
         }
     }
 
-    /// The server that uses the configuration file. It may predate a change of `bind`, so the loopback address is tried too.
-    async fn find_other_server(&self, endpoint: &Endpoint) -> Result<Option<(Connection, Reading)>> {
+    fn finish_takeover(&mut self, config: &Config, earlier_snapshot: Option<u64>) -> Result<Port> {
+        // A save replaces the file.
+        if inode(&config.snapshot()) == earlier_snapshot {
+            bail!(
+                "the former Redis has not saved its data as {}; move its snapshot there, or correct `dir` and `dbfilename`",
+                config.snapshot().display()
+            );
+        }
+        self.takeover = None;
+        keep_snapshot(config);
+        Ok(Port::Free)
+    }
+
+    /// The server that the agent has found by its process, or else the one on the configured port.
+    async fn find_other_server(
+        &self,
+        config: &Config,
+        endpoint: &Endpoint,
+        guidance: &RedisGuidance,
+        orders: &Orders,
+    ) -> Result<Other> {
+        let needs_search = !has_run_here(config);
+        self.shared.observe(|seen| seen.needs_search = needs_search);
+        match &guidance.running_server {
+            ServerSearch::Pending if needs_search => return Ok(Other::Unknown),
+            ServerSearch::Found { process, address } => {
+                let mut connection = Connection::new(config.endpoint_at(address.clone()));
+                return Ok(match connection.read(COMMAND_WITHIN).await {
+                    Ok(reading) if reading.process == u64::try_from(*process).ok() => {
+                        Other::Running(Box::new((connection, reading)))
+                    }
+                    // The next search tells what has become of it.
+                    Ok(_) | Err(_) => Other::Unknown,
+                });
+            }
+            // A cache leaves no note when it crashes, and must restart beside the other instances.
+            ServerSearch::Ambiguous(why) if guidance.is_durable || orders.is_seed() => {
+                bail!("{why}; {}", Unmet::AmbiguousServer(why.clone()).remedy(&self.resource));
+            }
+            ServerSearch::Nothing | ServerSearch::Pending | ServerSearch::Ambiguous(_) => {}
+        }
+        let address = &endpoint.address;
         let mut connection = Connection::new(endpoint.clone());
         match connection.read(COMMAND_WITHIN).await {
-            Ok(reading) if is_own_file(&self.resource, &reading.config_file) => return Ok(Some((connection, reading))),
-            Ok(_) => bail!("a Redis with another configuration file listens on {}; stop it", endpoint.address),
-            Err(Failure::NotListening(_)) => {}
+            Ok(reading) if is_own_file(&self.resource, &reading.config_file) => {
+                Ok(Other::Running(Box::new((connection, reading))))
+            }
+            Ok(_) => bail!("a Redis with another configuration file listens on {address}; stop it"),
+            Err(Failure::NotListening(_)) => Ok(Other::None),
             Err(failure) => {
-                let address = endpoint.address;
-                return Err(failure)
-                    .context(format!("cannot take over the server on {address}; save and stop it yourself"));
+                Err(failure).context(format!("cannot take over the server on {address}; save and stop it yourself"))
             }
         }
-        let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), endpoint.address.port());
-        let mut connection = Connection::new(Endpoint { address, login: endpoint.login.clone() });
-        let reading = connection
-            .read(COMMAND_WITHIN)
-            .await
-            .ok()
-            .filter(|reading| is_own_file(&self.resource, &reading.config_file));
-        Ok(reading.map(|reading| (connection, reading)))
     }
+}
+
+/// Whether the notes show that the last server on these files was pkgctl's.
+pub(super) fn has_run_here(config: &Config) -> bool {
+    RunNote::read(config).is_some() || StopNote::read(config).is_some()
+}
+
+/// Fails if a server that has just started lacks keys of the one that it replaces. It is a replica, so it has expired none.
+pub(super) fn verify(config: &Config, reading: &Reading) -> Result<()> {
+    let path = note_path(config);
+    let Some(TakeoverNote { keys }) = note::read(&path) else { return Ok(()) };
+    if reading.keys < keys {
+        bail!(
+            "the former Redis has saved {keys} keys in {}, but its successor has loaded {}; move any append-only files out of that \
+             directory, and check that nothing overrides `dir` or `dbfilename`. To accept the loss, delete {}",
+            config.snapshot().display(),
+            reading.keys,
+            path.display()
+        );
+    }
+    note::remove(&path).context("cannot remove the note of the takeover")
 }
 
 pub(super) fn is_own_file(redis: &RedisResource, path: &str) -> bool {

@@ -40,6 +40,19 @@ fn the_package_waits_for_the_last_primary_while_the_replicas_link_is_broken() {
 }
 
 #[lab]
+fn a_stop_fails_if_the_link_has_just_broken() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    cache.filter_replication("n2", "drop");
+    cache.until_written();
+    // It is refused if the broken link is already known.
+    let (code, output) = cache.ctl("stop testpkg1");
+    assert!([1, 4].contains(&code), "exit code {code}: {output}");
+    cache.operate("run testpkg1");
+    cache.restore_replication("n2");
+    assert_eq!(cache.until_replicated(), "n1");
+}
+
+#[lab]
 fn a_replica_that_has_skipped_a_command_is_complete_only_after_a_resynchronization() {
     let Some(cache) = &Cache::cluster(REDIS, PAIR, "databases 32") else { return };
     cache.configure("n2", "databases 16");

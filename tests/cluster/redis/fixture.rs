@@ -56,9 +56,9 @@ pub struct Cache {
     copies: &'static [&'static str],
 }
 
-fn agent_with_own_files(place: &LabNode) -> Vec<String> {
+fn with_own_files(place: &LabNode, agent: Vec<String>) -> Vec<String> {
     let own = place.disk.join("cache").display().to_string();
-    ["/bin/sh", "-c", SETUP, "sh", &own].map(str::to_owned).into_iter().chain(agent(place)).collect()
+    ["/bin/sh", "-c", SETUP, "sh", &own].map(str::to_owned).into_iter().chain(agent).collect()
 }
 
 fn poll<T>(condition: impl FnMut() -> Option<T>) -> Option<T> {
@@ -73,6 +73,19 @@ fn is_installed(server: &str) -> bool {
     exists
 }
 
+/// Nodes with their own files, which run this agent.
+pub fn spec(server: &str, agent: fn(&LabNode) -> Vec<String>) -> Option<LabSpec> {
+    if !is_installed(server) {
+        return None;
+    }
+    if !nix::unistd::geteuid().is_root() {
+        test_support::skip!("running Redis as its own user needs root");
+        return None;
+    }
+    let spec = LabSpec::new(PKGCTL, &NODES).command(move |place| with_own_files(place, agent(place)));
+    Some(NODES.iter().fold(spec, |spec, node| spec.small(node, "cache/data", DATA_BYTES)))
+}
+
 /// The other node of [`PAIR`].
 pub fn other(node: &str) -> &'static str {
     if node == "n1" { "n2" } else { "n1" }
@@ -82,28 +95,22 @@ pub fn other(node: &str) -> &'static str {
 impl Cache {
     /// A cluster without a package. `lines` are added to each configuration file.
     pub fn cluster(server: &'static str, copies: &'static [&'static str], lines: &str) -> Option<Self> {
-        if !is_installed(server) {
-            return None;
-        }
-        if !nix::unistd::geteuid().is_root() {
-            test_support::skip!("running Redis as its own user needs root");
-            return None;
-        }
-        let mut spec = LabSpec::new(PKGCTL, &NODES).command(agent_with_own_files);
-        for node in NODES {
-            spec = spec.small(node, "cache/data", DATA_BYTES);
-        }
-        let bench = Bench::founded_in(lab_of(spec)?, &NODES, "vm")?;
+        let bench = Bench::founded_in(lab_of(spec(server, agent)?)?, &NODES, "vm")?;
         for node in &NODES[1..] {
             bench.join(node);
         }
         bench.until("the cluster is at the newest level", || bench.cluster()["cluster"]["level"] == Level::PROGRAM.0);
+        Some(Self::on(bench, server, copies, lines))
+    }
+
+    /// Like [`Self::cluster`], for a cluster that was formed from [`spec`].
+    pub fn on(bench: Bench, server: &'static str, copies: &'static [&'static str], lines: &str) -> Self {
         let client = Client::new(&bench.lab);
         let cache = Self { writer: Writer::start(client.clone()), client, bench, server, copies };
         for node in copies {
             cache.configure(node, lines);
         }
-        Some(cache)
+        cache
     }
 
     /// Like [`Self::cluster`], with a server for each node of [`PAIR`].
@@ -156,9 +163,14 @@ impl Cache {
 
     /// Runs `init` for a package with an address and this resource.
     pub fn init(&self, resource: &str, options: &str) -> (i32, String) {
+        self.init_with("", resource, options)
+    }
+
+    /// Like [`Self::init`], with further keys of the package.
+    pub fn init_with(&self, keys: &str, resource: &str, options: &str) -> (i32, String) {
         let file = self.bench.lab.scratch().join("testpkg1.toml");
         let text = format!(
-            "name = 'testpkg1'\nnodes = {:?}\n[[resource]]\nkind = 'ip'\naddress = '{}/24'\ndevice = 'eth0'\n\
+            "name = 'testpkg1'\nnodes = {:?}\n{keys}\n[[resource]]\nkind = 'ip'\naddress = '{}/24'\ndevice = 'eth0'\n\
              [[resource]]\n{resource}",
             self.copies,
             floating_address(0)

@@ -6,7 +6,7 @@ mod client;
 mod completeness;
 mod configuration;
 mod failover;
-mod fixture;
+pub mod fixture;
 mod handover;
 mod health;
 mod judge;

@@ -60,19 +60,53 @@ fn a_halt_keeps_writes_that_the_append_only_file_lacks_and_reports_a_failed_save
 
 #[lab]
 fn only_a_forced_halt_ends_servers_that_have_neither_an_append_only_file_nor_space() {
-    let Some(cache) = &Cache::start(REDIS, PAIR, "save \"\"") else { return };
+    let Some(cache) = &Cache::cluster(REDIS, PAIR, "save \"\"") else { return };
+    let base = cache.bench.lab.scratch().join("base.toml");
+    std::fs::write(
+        &base,
+        "name = 'base'\nnodes = ['n3']\n[[resource]]\nkind = 'program'\ncommand = ['/bin/sleep', '1d']\n",
+    )
+    .unwrap();
+    cache.operate(&format!("init base -f {}", base.display()));
+    cache.operate("run base");
+    expect(cache.init_with("after = ['base']", &cache.definition(), ""), 0, "is stored");
+    cache.seed("n1");
+    // The snapshot must not fit into the space of a deleted note.
+    cache.command("n1", "SETRANGE large 200000 x");
+    cache.until_received("n2");
     for node in PAIR {
+        cache.command(node, "CONFIG SET rdbcompression no");
         cache.command(node, "CONFIG SET appendonly no");
-        cache.until_warning(node, "keeps no append-only file");
         on(&cache.bench, node, &format!("! cat /dev/zero >{DATA}/filler"));
     }
-    // The warning shows that the reports describe the full disks.
-    for node in PAIR {
-        cache.command(node, "BGSAVE");
-        cache.until_warning(node, "cannot save");
-    }
+    cache.until_written();
+    // No save has failed yet, so only an attempt can tell.
     expect(cache.ctl("halt testpkg1"), 4, "neither it nor a replica can save");
-    expect(cache.ctl("halt testpkg1 --force"), 0, "Redis has exited without saving its data");
+
+    // A stop for a dependency only demotes the primary.
+    let servers: Vec<_> = PAIR.iter().map(|node| cache.process(node).unwrap()).collect();
+    cache.operate("halt base");
+    cache.bench.until("the primary is demoted", || cache.copy("n1")["role"] == "replica");
+    expect(cache.ctl("halt testpkg1"), 4, "neither it nor a replica can save");
+    assert!(servers.iter().all(|server| server.again().is_some()), "a server has stopped");
+
+    expect(cache.ctl("halt testpkg1 --force"), 0, "");
+}
+
+#[lab]
+fn a_single_server_that_cannot_save_is_neither_stopped_nor_restarted() {
+    let Some(cache) = &Cache::start(REDIS, &["n1"], "save \"\"") else { return };
+    cache.command("n1", "CONFIG SET appendonly no");
+    // There is free space, but Redis cannot rename its snapshot onto a directory.
+    on(&cache.bench, "n1", &format!("rm -f {DATA}/dump.rdb && mkdir {DATA}/dump.rdb"));
+    cache.until_written();
+    for line in ["halt testpkg1", "stop testpkg1", "stop testpkg1 --node n1", "restart testpkg1"] {
+        expect(cache.ctl(line), 4, "neither it nor a replica can save");
+    }
+    on(&cache.bench, "n1", &format!("rmdir {DATA}/dump.rdb"));
+    cache.halt();
+    cache.operate("run testpkg1");
+    cache.assert_nothing_lost();
 }
 
 #[lab]

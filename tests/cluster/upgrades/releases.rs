@@ -2,6 +2,7 @@
 
 mod database;
 mod pair;
+mod redis;
 
 use std::fs;
 use std::path::{Path, PathBuf};
