@@ -15,8 +15,7 @@ impl Suspect {
     pub(super) fn suggestion(&self, state: &State, grant: &Grant) -> String {
         match self {
             Suspect::Package(given) => {
-                let granted =
-                    state.packages.keys().filter(|it| grant.packages.is_empty() || grant.packages.contains(*it));
+                let granted = state.packages.keys().filter(|it| grant.covers(it));
                 suggestion(given, granted.map(|name| name.as_str()))
             }
             Suspect::Node(given) => {

@@ -489,9 +489,9 @@ pub struct LogPart {
 pub struct ClientRequest {
     /// A certificate signing request in PEM format. Only its public key is used.
     pub request: String,
-    /// The user's permissions. If omitted, an existing user's are unchanged and a new user becomes an admin.
+    /// The user's permissions. A new user needs them. If omitted, an existing user's are unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grant: Option<Grant>,
+    pub grant: Option<credentials::GrantRequest>,
 }
 
 /// The response to a [`ClientRequest`]: everything that a client needs, apart from its private key.

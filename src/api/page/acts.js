@@ -43,7 +43,8 @@ const NAMED_MAX = 12;
  * @param {string} name
  */
 export function may(asker, name) {
-  return asker.role === "admin" || (asker.role === "operator" && (asker.packages?.includes(name) ?? true));
+  const isCovered = asker.packages?.includes(name) ?? !asker.no_packages;
+  return asker.role === "admin" || (asker.role === "operator" && isCovered);
 }
 
 /**

@@ -11,7 +11,7 @@
 /** @typedef {{what: string, resource?: string, node?: string, began: number, took: number, why?: string}} Phase */
 /** @typedef {{id: number, package: string, kind: string, from?: string, to?: string, since: number, until?: number, away?: number, away_is_lower_bound?: boolean, outcome: string, why: string, reason: string, by: string, phases: Phase[], left_out?: number}} Incident */
 /** @typedef {{majority: boolean, survives: number, packages: {package: string, from: string | null, to: string | null, why: string}[]}} Forecast */
-/** @typedef {{who: string, role: "viewer" | "operator" | "admin", packages?: string[]}} Asker */
+/** @typedef {{who: string, role: "viewer" | "operator" | "admin", packages?: string[], no_packages?: boolean}} Asker */
 
 /** How long a long poll waits for a change. */
 const QUIET_MS = 4_000;

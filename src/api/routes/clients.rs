@@ -11,10 +11,10 @@ use super::body::{Body, By, PathName, QueryParams};
 use super::packages::change;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
-use crate::api::types::credentials::{CertificateIssued, Revoked, UserView};
+use crate::api::types::credentials::{CertificateIssued, GrantRequest, Revoked, UserView};
 use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
 use crate::engine::credentials::{CredentialChange, UserCertificate};
-use crate::engine::operator::{ClientName, Grant, Operator};
+use crate::engine::operator::{ClientName, Operator};
 use crate::engine::state::Cluster;
 use crate::engine::{Command, Feature, Rejected, WallMillis};
 use crate::net::identity::credentials::CertificateFacts;
@@ -28,6 +28,9 @@ const ENDS_WITH_ROTATION: &str = "the CA is being replaced, and this certificate
 pub(super) struct CertificateOptions {
     /// The certificate expires after this many seconds.
     valid_s: Option<NonZeroU32>,
+    /// Without `valid_s`, the certificate never expires, even if the user's previous one does.
+    #[serde(default)]
+    permanent: bool,
     /// The user's earlier keys become invalid.
     #[serde(default)]
     replace: bool,
@@ -42,32 +45,37 @@ pub(super) async fn issue<D: Backend>(
     Body(asked): Body<ClientRequest>,
 ) -> Result<Json<CertificateIssued>, ApiError> {
     let name = name(&given)?;
+    backend.linearize().await?;
+    let current = backend.read(|state| state.operators.get(&name).map(|operator| operator.grant.clone()));
+    // `apply` refuses to replace the keys of an unknown user.
+    if current.is_none() && asked.grant.is_none() && !options.replace {
+        return Err(ApiError::bad_request(format!("{name} is a new user, and needs a 'grant'; nothing was changed")));
+    }
+    let grant = asked.grant.and_then(|grant| grant.resolve(current.as_ref()));
+    let valid_s = match options.valid_s {
+        Some(seconds) => Some(u64::from(seconds.get())),
+        None if options.permanent => None,
+        // A certificate's times have whole seconds.
+        None => backend.read(|state| state.certificate_validity(&name)).map(|ms| ms.div_ceil(1000).max(1)),
+    };
     let (cluster, endpoints, level, ca_since) = backend
         .read(|state| (current_cluster(state), member_addresses(state), state.level, state.credentials.ca_since));
     let cluster = cluster?;
-    let expires = options.valid_s.map(|seconds| WallMillis(backend.wall().0 + u64::from(seconds.get()) * 1000));
+    let expires = valid_s.map(|seconds| WallMillis(backend.wall().0 + seconds * 1000));
     let certificate = Authority::of(&cluster).and_then(|it| it.sign_client_until(&asked.request, &name, expires));
     let certificate = certificate.map_err(signing_error)?;
     let facts = CertificateFacts::of_pem(&certificate).expect("a certificate that was just signed is well-formed");
     let expires = expires.and(Some(facts.expires));
-    let limited = backend.read(|state| state.certificate_validity(&name).map(|_| state.renewal_command(&name)));
-    let mut warnings = Vec::new();
-    if let Some(renewal) = limited
-        && expires.is_none()
-    {
-        warnings.push(format!(
-            "the user's previous certificate had an expiry date; to keep its validity, run `{renewal} --replace`"
-        ));
-    }
     let command = if level.supports(Feature::CredentialRecords) || options.replace {
         let certificate = UserCertificate { key: facts.key, expires, ca_since, replaces: options.replace };
-        Command::ChangeCredentials(CredentialChange::IssueCertificate { name, grant: asked.grant, certificate })
+        Command::ChangeCredentials(CredentialChange::IssueCertificate { name, grant, certificate })
     } else {
-        Command::AdmitOperator { name, grant: asked.grant }
+        Command::AdmitOperator { name, grant }
     };
     let Json(_) = change(&backend, command, by).await?;
     // A rotation may have begun on another member just now. The certificate is recorded even if this fails.
     let _ = backend.linearize().await;
+    let mut warnings = Vec::new();
     if backend.read(|state| state.is_ca_ending(ca_since)) {
         warnings.push(ENDS_WITH_ROTATION.to_owned());
     }
@@ -85,13 +93,14 @@ pub async fn set_role<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
-    Body(grant): Body<Grant>,
+    Body(request): Body<GrantRequest>,
 ) -> Result<Json<Changed>, ApiError> {
     let name = name(&given)?;
-    if backend.read(|state| !state.operators.contains_key(&name)) {
+    backend.linearize().await?;
+    let Some(current) = backend.read(|state| state.operators.get(&name).map(|operator| operator.grant.clone())) else {
         return Err(Rejected::NoSuchOperator { name }.into());
-    }
-    change(&backend, Command::AdmitOperator { name, grant: Some(grant) }, by).await
+    };
+    change(&backend, Command::AdmitOperator { name, grant: request.resolve(Some(&current)) }, by).await
 }
 
 /// `DELETE /v1/cluster/clients/NAME`.

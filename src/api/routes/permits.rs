@@ -43,14 +43,14 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
     let route = parts.extensions.get::<MatchedPath>().map_or_default(|path| path.as_str().to_owned());
     let (role, of_package) = required_role(&parts.method, &route);
     let mut refused = (granted.role < role).then(|| format!("the {} role is required", role.word()));
-    if refused.is_none() && of_package && granted.role == Role::Operator && !granted.packages.is_empty() {
+    if refused.is_none() && of_package && granted.role == Role::Operator && granted.is_limited() {
         let package = PathName::from_request_parts(&mut parts, &()).await.map_or_default(|PathName(name)| name);
         let may = granted.packages.iter().any(|one| one.as_str() == package);
         refused = (!may).then(|| "your role does not cover this package".to_owned());
     }
     let Some(why) = refused else {
-        let reads_output = granted.role == Role::Admin
-            || (granted.role == Role::Operator && (of_package || granted.packages.is_empty()));
+        let reads_output =
+            granted.role == Role::Admin || (granted.role == Role::Operator && (of_package || !granted.is_limited()));
         parts.extensions.insert(granted);
         let answer = next.run(Request::from_parts(parts, body)).await;
         return if reads_output { answer } else { without_output(answer).await };

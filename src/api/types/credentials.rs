@@ -1,13 +1,15 @@
 //! Join tokens, users' certificates and the rotation of the CA.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Changed, ClientIssued, ClientView};
 use crate::engine::WallMillis;
 use crate::engine::operator::ClientName;
+use crate::engine::operator::{Grant, Role};
 use crate::package::{NodeName, PackageName};
 
 /// What remains on the disk of a node after its removal.
@@ -94,4 +96,23 @@ pub(crate) struct Renewals {
     pub fence_devices: Vec<NodeName>,
     /// The packages whose definitions, current or earlier, have values that may be secret.
     pub packages: Vec<PackageName>,
+}
+
+/// `PUT /v1/cluster/clients/NAME/role`, and the permissions in a request for a certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GrantRequest {
+    pub role: Role,
+    /// Empty means all. If omitted, a user whose role does not change keeps the packages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packages: Option<BTreeSet<PackageName>>,
+}
+
+impl GrantRequest {
+    /// The new permissions of a user who has `current`. None if they stay as they are.
+    pub(crate) fn resolve(self, current: Option<&Grant>) -> Option<Grant> {
+        if self.packages.is_none() && current.is_some_and(|current| current.role == self.role) {
+            return None;
+        }
+        Some(Grant { role: self.role, packages: self.packages.unwrap_or_default(), no_packages: false })
+    }
 }

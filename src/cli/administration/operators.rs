@@ -6,17 +6,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use clap::Parser;
-use itertools::Itertools;
 
 use crate::api::route::Route;
-use crate::api::types::credentials::{CertificateIssued, Revoked, UserView};
+use crate::api::types::credentials::{CertificateIssued, GrantRequest, Revoked, UserView};
 use crate::api::types::{Changed, ClientIssued, ClientRequest};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::new_file;
 use crate::cli::print::{Out, when};
 use crate::engine::Reply;
-use crate::engine::operator::{ClientName, Grant, Role};
+use crate::engine::operator::{ClientName, Role};
 use crate::net::identity::{Credentials, PrivateKey};
 use crate::package::PackageName;
 
@@ -29,31 +28,45 @@ pub struct ClusterClient {
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
     /// viewer can see the cluster's state, but not logs or the key-value store; operator can also control
-    /// packages (such as run, halt,
-    /// move, restart and maintenance) and read their logs; admin is equivalent to root on every node [default: the
-    /// user's current role, or admin for a new user]
+    /// packages (such as run, halt, move, restart and maintenance) and read their logs; admin is equivalent to root on
+    /// every node. Required for a new user [default: the user's current role]
     #[arg(long, value_name = "viewer|operator|admin")]
     pub role: Option<Role>,
-    /// Restrict the operator role to these packages; setting a role without this option removes any restriction
+    /// Restrict the operator role to these packages [default: the user's current packages, or all for a new operator]
     #[arg(long, value_name = "P,P…", value_delimiter = ',', requires = "role")]
     pub packages: Vec<PackageName>,
+    /// Remove an operator's restriction to some packages
+    #[arg(long, requires = "role", conflicts_with = "packages")]
+    pub all_packages: bool,
 }
 
 /// The options of `pkgctl cluster client` that [`ClusterClient`] cannot hold.
 #[derive(Debug, Default, PartialEq, clap::Args)]
 pub(in crate::cli) struct CertificateOptions {
-    /// Let the certificate expire after this time, such as 12h or 90d [default: never]
+    /// Let the certificate expire after this time, such as 12h or 90d, or `never` [default: as the user's previous
+    /// certificate, or never for a new user]
     #[arg(long, value_name = "TIME", value_parser = validity)]
-    valid_for: Option<NonZeroU32>,
+    valid_for: Option<Validity>,
     /// Invalidate the user's earlier keys and join tokens, for example after a laptop was lost
     #[arg(long)]
     replace: bool,
 }
 
-/// In seconds.
-fn validity(text: &str) -> Result<NonZeroU32, String> {
-    let seconds = humantime::parse_duration(text.trim()).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
-    seconds.and_then(NonZeroU32::new).ok_or_else(|| "expected a duration from 1s to 100y, such as 90d".to_owned())
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Validity {
+    Seconds(NonZeroU32),
+    Permanent,
+}
+
+fn validity(text: &str) -> Result<Validity, String> {
+    if text.trim().eq_ignore_ascii_case("never") {
+        return Ok(Validity::Permanent);
+    }
+    let seconds =
+        crate::package::units::parse_duration(text.trim()).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
+    let seconds =
+        seconds.and_then(NonZeroU32::new).ok_or("expected a duration from 1s to 100y, such as 90d, or `never`")?;
+    Ok(Validity::Seconds(seconds))
 }
 
 /// `pkgctl cluster role`.
@@ -63,9 +76,12 @@ pub struct ClusterRole {
     pub name: ClientName,
     /// The new role, which applies to all of the user's certificates: viewer, operator or admin
     pub role: Role,
-    /// Restrict the operator role to these packages; setting a role without this option removes any restriction
+    /// Restrict the operator role to these packages [default: the user's current packages, or all for a new operator]
     #[arg(long, value_name = "P,P…", value_delimiter = ',')]
     pub packages: Vec<PackageName>,
+    /// Remove an operator's restriction to some packages
+    #[arg(long, conflicts_with = "packages")]
+    pub all_packages: bool,
 }
 
 /// `pkgctl cluster revoke`.
@@ -83,8 +99,8 @@ pub(in crate::cli) async fn issue(
     options: &CertificateOptions,
 ) -> Result<(), Failed> {
     let name = &verb.name;
-    if verb.role.is_none() {
-        refuse_mistyped_command(client, name).await?;
+    if verb.role.is_none() && !options.replace {
+        refuse_new_user(client, name).await?;
     }
     let dir = verb.out.clone().unwrap_or_else(|| PathBuf::from(format!("pkgctl-{name}")));
     let fail = |what: &str, e: std::io::Error| Failed::usage(format!("cannot {what} {}: {e}", dir.display()));
@@ -95,22 +111,21 @@ pub(in crate::cli) async fn issue(
         return Err(Failed::usage(text));
     }
     let key = PrivateKey::generate();
-    let grant = verb.role.map(|role| granted(role, &verb.packages)).transpose()?;
+    let grant = verb.role.map(|role| granted(role, &verb.packages, verb.all_packages)).transpose()?;
     let can = match grant.as_ref().map(|grant| grant.role) {
         Some(Role::Viewer) => "can view the cluster's state",
         Some(Role::Operator) => "can run, stop and move the permitted packages",
         Some(Role::Admin) => "has the equivalent of root access on every node",
-        None => "has this user's role; for a new user, that is the equivalent of root access on every node",
+        None => "has this user's role",
     };
     let request = ClientRequest { request: key.request(), grant };
-    let valid = options.valid_for.map_or_default(|seconds| format!("&valid_s={seconds}"));
+    let valid = match options.valid_for {
+        Some(Validity::Seconds(seconds)) => format!("&valid_s={seconds}"),
+        Some(Validity::Permanent) => "&permanent=true".to_owned(),
+        None => String::new(),
+    };
     let target = Route::IssueClient.of(name).query(&format!("replace={}{valid}", options.replace));
     let CertificateIssued { issued, expires, replaced, warnings } = client.call(target, &request).await?;
-    if (expires.is_some(), replaced) != (options.valid_for.is_some(), options.replace) {
-        let text = "this agent is too old for --valid-for and --replace, so the certificate was discarded and earlier keys \
-                    remain valid; upgrade the agent";
-        return Err(Failed::outcome(text.to_owned()));
-    }
     let checked = Credentials::parse(&issued.certificate, &key.pem(), &issued.authority);
     checked.map_err(|e| Failed::outcome(format!("the issued certificate is invalid: {e}")))?;
     let contents = [configuration(name, &issued), issued.certificate.clone(), key.pem(), issued.authority.clone()];
@@ -145,16 +160,15 @@ pub(in crate::cli) async fn issue(
     Ok(())
 }
 
-/// `cluster client list` would otherwise create an admin named "list".
-async fn refuse_mistyped_command(client: &Client, name: &ClientName) -> Result<(), Failed> {
-    let Some(command) = intended_command(&name.to_string()) else { return Ok(()) };
+/// Fails unless the user exists, because a new one needs a role.
+async fn refuse_new_user(client: &Client, name: &ClientName) -> Result<(), Failed> {
     let users: Vec<UserView> = client.get(Route::Clients).await?;
     if users.iter().any(|user| user.client.name == *name) {
         return Ok(());
     }
+    let guess = intended_command(name.as_str()).map_or_default(|it| format!(". Did you mean `pkgctl cluster {it}`?"));
     Err(Failed::usage(format!(
-        "'{name}' would be the name of a new admin; nothing was changed. Did you mean `pkgctl cluster {command}`? To \
-         create a user with that name, add --role"
+        "'{name}' would be a new user, who needs --role viewer, operator or admin; nothing was changed{guess}"
     )))
 }
 
@@ -171,21 +185,25 @@ fn intended_command(word: &str) -> Option<&'static str> {
 }
 
 /// Validates the combination of a role and `--packages`.
-fn granted(role: Role, packages: &[PackageName]) -> Result<Grant, Failed> {
+fn granted(role: Role, packages: &[PackageName], all_packages: bool) -> Result<GrantRequest, Failed> {
     if role != Role::Operator && !packages.is_empty() {
         let text = "--packages applies only to the operator role; the viewer and admin roles always cover all packages; \
              nothing was changed";
         return Err(Failed::usage(text.to_owned()));
     }
-    Ok(Grant { role, packages: packages.iter().cloned().collect() })
+    let is_named = all_packages || !packages.is_empty();
+    Ok(GrantRequest { role, packages: is_named.then(|| packages.iter().cloned().collect()) })
 }
 
 /// `pkgctl cluster role NAME ROLE`.
 pub async fn permit(client: &Client, out: &Out, verb: &ClusterRole) -> Result<(), Failed> {
     let name = &verb.name;
-    let grant = granted(verb.role, &verb.packages)?;
+    let grant = granted(verb.role, &verb.packages, verb.all_packages)?;
     let changed: Changed = client.call(Route::SetClientRole.of(name), &grant).await?;
-    out.say(&format!("remote user {name} now has the role {}, for all certificates in that name", verb.role.word()));
+    let users: Vec<UserView> = client.after_change().get(Route::Clients).await?;
+    let user = users.iter().find(|user| user.client.name == *name);
+    let role = user.map_or_else(|| verb.role.word().to_owned(), |user| user.client.operator.grant.to_string());
+    out.say(&format!("remote user {name} now has the role {role}, for all certificates in that name"));
     out.value(&changed);
     Ok(())
 }
@@ -207,21 +225,13 @@ pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
     let operators: Vec<UserView> = client.get(Route::Clients).await?;
     out.value(&operators);
     if operators.is_empty() {
-        out.say("no client certificates have been issued; create one with `pkgctl cluster client NAME`");
+        out.say("no client certificates have been issued; create one with `pkgctl cluster client NAME --role ROLE`");
         return Ok(());
     }
     let row = |UserView { client: view, expires, outdated, .. }: &UserView| {
         let expires = if *outdated { "old CA".to_owned() } else { when(*expires) };
         let revoked = view.operator.revoked.map_or_else(|| "-".to_owned(), |at| when(Some(at)));
-        let Grant { role, packages } = &view.operator.grant;
-        let named = if packages.is_empty() { String::new() } else { format!(" of {}", packages.iter().join(", ")) };
-        vec![
-            view.name.to_string(),
-            when(Some(view.operator.since)),
-            revoked,
-            format!("{}{named}", role.word()),
-            expires,
-        ]
+        vec![view.name.to_string(), when(Some(view.operator.since)), revoked, view.operator.grant.to_string(), expires]
     };
     out.table(&["USER", "SINCE", "REVOKED", "ROLE", "EXPIRES"], &operators.iter().map(row).collect::<Vec<_>>());
     for UserView { client: view, renewal, .. } in &operators {

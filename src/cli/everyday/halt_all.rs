@@ -78,7 +78,7 @@ fn has_halted(view: &PackageView) -> bool {
 fn check_role(grant: &Grant, views: &[PackageView]) -> Result<(), Failed> {
     let is_covered = |name: &&PackageName| match grant.role {
         Role::Viewer => false,
-        Role::Operator => grant.packages.is_empty() || grant.packages.contains(*name),
+        Role::Operator => grant.covers(name),
         Role::Admin => true,
     };
     let (covered, others): (Vec<_>, Vec<_>) = views.iter().map(|view| &view.name).partition(is_covered);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::WallMillis;
@@ -110,15 +111,38 @@ impl FromStr for Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
-    /// The packages that the user may operate; empty means all.
+    /// The packages that the user may operate. Empty means all, unless `no_packages` is set.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub packages: BTreeSet<PackageName>,
+    /// The last of the user's packages was deleted. Only `apply` sets it, from level 8 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_packages: bool,
 }
 
 impl Grant {
+    /// Whether the role applies only to the listed packages.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.no_packages || !self.packages.is_empty()
+    }
+
+    /// Whether the role applies to the package.
+    pub(crate) fn covers(&self, package: &PackageName) -> bool {
+        !self.is_limited() || self.packages.contains(package)
+    }
+
     /// Whether this is full access, which every remote user has at level 1.
     pub fn is_whole(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.role {
+            Role::Operator if self.no_packages => f.write_str("operator of no package"),
+            Role::Operator if self.is_limited() => write!(f, "operator of {}", self.packages.iter().join(", ")),
+            Role::Viewer | Role::Operator | Role::Admin => f.write_str(self.role.word()),
+        }
     }
 }
 

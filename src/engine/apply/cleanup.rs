@@ -165,8 +165,9 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         // History, which outlasts the package.
         events: _,
         revisions: _,
-        // Users' grants and data, which only they change.
+        // The caller ends the grants, because that is an event.
         operators: _,
+        // Users' data, which only they change.
         kv: _,
         // About nodes and their sessions.
         nodes: _,

@@ -174,6 +174,7 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     keep_revision(step, package);
     cleanup::remove_package(step.state, package);
     step.record(NewEvent::new(EventKind::Deleted, wording::package_deleted(step.state.level)).package(package));
+    super::operator::end_grants(step, package);
     Ok(Reply::Done)
 }
 

@@ -3,8 +3,8 @@
 use super::step::{NewEvent, Step};
 use crate::engine::command::PACKAGES_MAX;
 use crate::engine::event::EventKind;
-use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator, Role};
-use crate::engine::{Rejected, Reply, wording};
+use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator};
+use crate::engine::{Feature, Rejected, Reply, wording};
 use crate::package::PackageName;
 
 /// Admits a remote user before their certificate is signed. A revoked name is never reused: certificates carry only the
@@ -33,7 +33,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
     }
     let grant = grant.cloned().unwrap_or_default();
     let by = &step.by;
-    let what = if grant.is_whole() { String::new() } else { format!(" ({})", describe(&grant)) };
+    let what = if grant.is_whole() { String::new() } else { format!(" ({grant})") };
     let event = NewEvent::new(EventKind::Operator, wording::operator_added(step.state.level, name, by, what));
     step.state.operators.insert(name.clone(), Operator { since: step.wall, revoked: None, grant });
     step.record(event);
@@ -43,7 +43,7 @@ pub(super) fn admit(step: &mut Step, name: &ClientName, grant: Option<&Grant>) -
 /// Changes a user's permissions. They are checked on every request, so existing certificates are affected too.
 fn change(step: &mut Step, name: &ClientName, grant: Grant) -> Reply {
     let event =
-        NewEvent::new(EventKind::Operator, wording::role_changed(step.state.level, name, describe(&grant), step.by));
+        NewEvent::new(EventKind::Operator, wording::role_changed(step.state.level, name, grant.to_string(), step.by));
     if let Some(operator) = step.state.operators.get_mut(name) {
         operator.grant = grant;
     }
@@ -51,11 +51,18 @@ fn change(step: &mut Step, name: &ClientName, grant: Grant) -> Reply {
     Reply::Done
 }
 
-fn describe(grant: &Grant) -> String {
-    let named: Vec<&str> = grant.packages.iter().map(PackageName::as_str).collect();
-    match (grant.role, named.is_empty()) {
-        (role, true) | (role @ (Role::Viewer | Role::Admin), false) => role.word().to_owned(),
-        (Role::Operator, false) => format!("operator of {}", named.join(", ")),
+/// Ends the grants for a deleted package, which would otherwise cover a later one with the same name.
+pub(super) fn end_grants(step: &mut Step, package: &PackageName) {
+    if !step.state.supports(Feature::GrantCleanup) {
+        return;
+    }
+    let holders = step.state.operators.iter().filter(|(_, operator)| operator.grant.packages.contains(package));
+    let grants: Vec<(ClientName, Grant)> =
+        holders.map(|(name, operator)| (name.clone(), operator.grant.clone())).collect();
+    for (name, mut grant) in grants {
+        grant.packages.remove(package);
+        grant.no_packages = grant.packages.is_empty();
+        change(step, &name, grant);
     }
 }
 

@@ -231,6 +231,8 @@ features! {
     CompleteCopies = EIGHTH,
     /// An update cannot change the cluster or the data directory of a running PostgreSQL database.
     FixedDatabaseLocation = EIGHTH,
+    /// Deleting a package ends the grants for it.
+    GrantCleanup = EIGHTH,
 }
 
 impl State {

@@ -73,7 +73,7 @@ fn a_rotation_under_load_and_crashes_stops_no_package_and_retires_the_old_creden
     bench.join("n3");
     bench.run_package(&["n1", "n2"]);
     let alice = operator(&bench, "alice");
-    issue(&bench, "bob", "bob --valid-for 90d");
+    issue(&bench, "bob", "bob --role admin --valid-for 90d");
     let token = bench.join_token();
     bench.ctl("n1", &["cluster", "secret"]);
     let secret = |node: &str| bench.lab.place(node).disk.join("etc/pkgctl/secret");
@@ -200,7 +200,7 @@ fn a_rotation_restarts_no_agent_while_a_fence_device_is_at_work() {
     until_status(&bench, "n1", "once the current fencing attempt has ended");
     until_status(&bench, "n2", "waiting for the attempt to fence n3");
 
-    let request = format!("--json cluster client bob --out {scratch}/bob");
+    let request = format!("--json cluster client bob --role admin --out {scratch}/bob");
     expect(run(&bench, "n2", &request), 0, "stops working in step 2");
     fs::write(file("gate"), "").unwrap();
     until_status(&bench, "n2", "waiting for n3, which is down");

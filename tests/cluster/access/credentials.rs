@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use pkgctl::engine::Level;
+
 use crate::support::bench::Bench;
 use crate::support::commands::{expect, run, until_status};
 use crate::support::credentials::{issue, operator, remote};
@@ -40,16 +42,55 @@ fn tokens_and_certificates_end_when_they_are_cancelled_replaced_or_expired() {
     expect(run(&bench, "n1", "cluster revoke alice"), 0, "join tokens that the user created are cancelled");
     is_refused(&token);
 
-    let (_, issued) = remote(&bench, &issue(&bench, "bob", "bob --valid-for 30m"), &["--json", "cluster", "token"]);
+    let (_, issued) =
+        remote(&bench, &issue(&bench, "bob", "bob --role admin --valid-for 30m"), &["--json", "cluster", "token"]);
     let valid_s = serde_json::from_str::<serde_json::Value>(&issued).unwrap()["valid_s"].as_u64().unwrap();
     assert!((1..=1800).contains(&valid_s), "the token outlasts the certificate: {valid_s}");
-    let brief = issue(&bench, "carol", "carol --valid-for 1s");
+    let brief = issue(&bench, "carol", "carol --role admin --valid-for 1s");
     bench.until("the certificate expires", || remote(&bench, &brief, &["status"]).1.contains("has expired"));
     bench.until("its renewal is suggested", || {
         run(&bench, "n1", "cluster clients").1.contains("`pkgctl cluster client carol --valid-for 1s`")
     });
-    let (_, said) = run(&bench, "n1", &format!("cluster client bob --out {}/permanent", bench.lab.scratch().display()));
-    assert!(said.contains("it never expires") && said.contains("client bob --valid-for 30m --replace"), "{said}");
+}
+
+#[lab]
+fn nothing_widens_a_users_access_by_omission() {
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
+    let define = |name: &str| {
+        let file = bench.lab.scratch().join(format!("{name}.toml"));
+        let text =
+            format!("name = '{name}'\nnodes = ['n1']\n[[resource]]\nkind = 'program'\ncommand = ['/bin/true']\n");
+        std::fs::write(&file, text).unwrap();
+        bench.ctl("n1", &["init", name, "-f", file.to_str().unwrap()]);
+    };
+    let user = || {
+        serde_json::from_str::<serde_json::Value>(&bench.ctl("n1", &["cluster", "clients", "--json"])).unwrap()[0]
+            .clone()
+    };
+    define("web");
+    define("payroll");
+    let without_role = format!("cluster client alice --out {}/none", bench.lab.scratch().display());
+    expect(run(&bench, "n1", &without_role), 2, "needs --role");
+
+    let alice = issue(&bench, "first", "alice --role operator --packages web --valid-for 90d");
+    let halt = |package| remote(&bench, &alice, &["halt", package]).0;
+    let first = user()["expires"].as_u64().unwrap();
+    issue(&bench, "second", "alice --role operator");
+    issue(&bench, "third", "alice");
+    expect(run(&bench, "n1", "cluster role alice operator"), 0, "operator of web");
+    assert!((first - 60_000..first + 3_600_000).contains(&user()["expires"].as_u64().unwrap()), "{}", user());
+    assert_eq!([halt("web"), halt("payroll")], [0, 4]);
+
+    bench.until("the cluster is at the newest level", || bench.cluster()["cluster"]["level"] == Level::PROGRAM.0);
+    bench.ctl("n1", &["delete", "web"]);
+    define("web");
+    issue(&bench, "fourth", "alice --role operator");
+    expect(run(&bench, "n1", "cluster clients"), 0, "operator of no package");
+    assert_eq!([halt("web"), halt("payroll")], [4, 4]);
+
+    issue(&bench, "fifth", "alice --role operator --all-packages --valid-for never");
+    assert_eq!([halt("web"), halt("payroll")], [0, 0]);
+    assert!(user()["expires"].is_null());
 }
 
 #[lab]

@@ -71,7 +71,7 @@ fn a_missing_notification_target_an_expiring_certificate_and_a_refused_member_ar
     issue(&bench, "second", "nagios --valid-for 90d");
     assert_eq!(findings(&bench, "n1", "certificate"), Vec::<Value>::new());
     expect(remote(&bench, &first, &["status", "--check"]), 1, "install the newer one");
-    let brief = issue(&bench, "brief", "carol --valid-for 1s");
+    let brief = issue(&bench, "brief", "carol --role admin --valid-for 1s");
     bench.until("the certificate expires", || remote(&bench, &brief, &["status"]).1.contains("carol expired at"));
     let (code, said) = remote(&bench, &brief, &["status"]);
     assert!(code == 3 && said.contains("our certificate has expired") && !said.contains("stuck"), "{said}");

@@ -10,7 +10,7 @@ use super::commands::{expect, run};
 /// Issues a certificate on the first node, and returns the arguments that make pkgctl use it.
 pub fn operator(bench: &Bench, name: &str) -> Vec<String> {
     let dir = bench.lab.scratch().join(name).display().to_string();
-    bench.ctl("n1", &["cluster", "client", name, "--out", &dir]);
+    bench.ctl("n1", &["cluster", "client", name, "--role", "admin", "--out", &dir]);
     vec!["--client".to_owned(), format!("{dir}/client.toml")]
 }
 
