@@ -29,7 +29,7 @@ mod forced;
 mod grammar;
 mod guesses;
 mod help;
-mod new_file;
+pub(crate) mod new_file;
 mod profile;
 mod virtual_machine;
 

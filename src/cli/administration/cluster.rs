@@ -1,6 +1,7 @@
 //! `pkgctl cluster init|join|token|secret|rotate-key|backup|restore|status`.
 
 use std::cell::Cell;
+use std::io::{BufRead, IsTerminal, Read, stdin};
 use std::time::Duration;
 
 use clap::Parser;
@@ -31,6 +32,9 @@ use crate::engine::state::Watchdog;
 use crate::engine::{NodeId, Reply};
 use crate::net::token::TOKEN_PREFIX;
 use crate::package::{ClusterName, NodeName, pasted};
+
+/// Far more than a token needs.
+const TOKEN_INPUT_MAX_BYTES: u64 = 4096;
 
 /// How long to wait for a joining node to become a voter, or for a removal to finish.
 const CHANGE_WITHIN: Duration = Duration::from_secs(60);
@@ -72,8 +76,8 @@ pub struct ClusterInit {
 #[derive(Clone, Debug, Parser)]
 pub struct ClusterJoin {
     /// A join token from `pkgctl cluster token`; or, if this node has the shared secret, a member's address (its
-    /// cluster port or its plain HTTP port)
-    #[arg(value_name = "TOKEN|HOST[:PORT]")]
+    /// cluster port or its plain HTTP port). With `-`, it is read from standard input, which the process list does not show
+    #[arg(value_name = "TOKEN|HOST[:PORT]", default_value = "-")]
     pub token: String,
     /// The rest of a token that a terminal has wrapped
     #[arg(hide = true)]
@@ -135,6 +139,27 @@ pub(in crate::cli) async fn create(client: &Client, out: &Out, verb: &ClusterIni
     Ok(())
 }
 
+/// Reads one line from a terminal, and otherwise all input, in which a token may be wrapped.
+fn read_token(out: &Out) -> Result<String, Failed> {
+    let mut input = stdin().lock().take(TOKEN_INPUT_MAX_BYTES);
+    let mut text = String::new();
+    let read = if stdin().is_terminal() {
+        out.progress("paste the join token from `pkgctl cluster token`:");
+        input.read_line(&mut text)
+    } else {
+        input.read_to_string(&mut text)
+    };
+    read.map_err(|e| Failed::usage(format!("cannot read the join token from standard input: {e}")))?;
+    // The output of `cluster token` continues with a sentence.
+    let token: String = text.lines().map(str::trim).take_while(|line| !line.contains(' ')).collect();
+    if token.is_empty() {
+        return Err(
+            Failed::usage("standard input has no join token; nothing was changed".to_owned()).and(&token_hint())
+        );
+    }
+    Ok(token)
+}
+
 async fn join_cluster(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<(), Failed> {
     client.named_one("cluster join")?;
     let is_wrapped = verb.token.trim().starts_with(TOKEN_PREFIX);
@@ -143,7 +168,10 @@ async fn join_cluster(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<
             "unexpected argument '{word}'; specify only the join token; nothing was changed"
         )));
     }
-    let whole = verb.rest.iter().fold(verb.token.clone(), |whole, rest| whole + rest);
+    let whole = match verb.token.as_str() {
+        "-" => read_token(out)?,
+        first => first.to_owned() + &verb.rest.concat(),
+    };
     let token = match pasted::word(&whole).as_str() {
         token if token.starts_with(TOKEN_PREFIX) => token.to_owned(),
         address => {

@@ -101,7 +101,11 @@ impl Home {
             own_files::dir(&dir, 0o755)
                 .map_err(|e| Failed::usage(format!("cannot use the directory {}: {e}", dir.display())))?;
         }
-        if path.exists() { Ok(()) } else { std::fs::write(&path, node.file()).map_err(bad) }
+        if path.exists() {
+            Ok(())
+        } else {
+            crate::cli::new_file::write(&path, &node.file(), crate::atomic_file::PRIVATE).map_err(bad)
+        }
     }
 
     /// The directory's shared secret. If it has none, the user's is copied into it.

@@ -135,9 +135,10 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
     let mut written = Vec::new();
     if existing.is_some() {
         detail(&format!("kept the existing {CONFIG}"));
+        make_private(Path::new(CONFIG))?;
     } else {
         let text = CONFIG_TEMPLATE.replace("listen = \"10.0.0.1:7420\"", &format!("listen = \"{listen}\""));
-        write(Path::new(CONFIG), text.as_bytes(), 0o644)?;
+        write(Path::new(CONFIG), text.as_bytes(), PRIVATE)?;
         progress(&format!("wrote {CONFIG}: the other nodes reach this one at {listen}"));
         written.push(PathBuf::from(CONFIG));
     }
@@ -244,6 +245,17 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failed> {
     written().map_err(|e: io::Error| Failed::outcome(format!("{} cannot be written: {e}; {kept}", path.display())))
 }
 
+/// The configuration can hold the tokens of webhooks.
+fn make_private(path: &Path) -> Result<(), Failed> {
+    let correct = || {
+        if fs::metadata(path)?.permissions().mode() & 0o777 == PRIVATE {
+            return Ok(());
+        }
+        fs::set_permissions(path, fs::Permissions::from_mode(PRIVATE))
+    };
+    correct().map_err(|e: io::Error| Failed::outcome(format!("cannot set the mode of {} to 0600: {e}", path.display())))
+}
+
 /// Whether the deb or rpm is installed.
 fn is_packaged() -> bool {
     let (unit, _) = UNIT_FILES[0];
@@ -253,6 +265,14 @@ fn is_packaged() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_existing_configuration_becomes_private() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
+        assert!(make_private(file.path()).is_ok());
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     #[test]
     fn configuration_template_has_one_listen_placeholder() {

@@ -213,3 +213,18 @@ fn concurrent_commands_leave_one_owner_and_a_responsive_cluster() {
     assert_eq!(bench.package()["view"]["state"], "halted");
     bench.no_double_activity(watch);
 }
+
+#[lab]
+fn a_token_can_be_piped_into_the_join() {
+    let Some(bench) = Bench::founded(&["n1", "n2"]) else { return };
+    let join_with = |input: &str| {
+        let disk = bench.lab.place("n2").disk.display().to_string();
+        let script = r#"printf %s "$2" | "$0" --root "$1" cluster join -"#;
+        let argv = ["sh", "-c", script, crate::support::bench::PKGCTL, &disk, input];
+        bench.lab.run_in("n2", &argv, crate::support::bench::PATIENCE).unwrap()
+    };
+    bench.agent_up("n2");
+    assert_eq!(join_with("\r\n").code, Some(2));
+    let joined = join_with(&bench.ctl("n1", &["cluster", "token"]).replace('\n', "\r\n"));
+    assert!(joined.success() && joined.stdout.contains("this node has joined"), "{joined:?}");
+}

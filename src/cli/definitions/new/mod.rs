@@ -229,7 +229,8 @@ fn write(path: &Path, text: &str) -> Result<(), Failed> {
         return Err(Failed::usage("cannot write to standard output; specify a file with -f".to_owned()));
     }
     let shown = path.display();
-    new_file::write(path, text, 0o644).map_err(|error| match error.kind() {
+    // Passwords are often added later.
+    new_file::write(path, text, new_file::PRIVATE).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => Failed::usage(format!(
             "{shown} already exists; edit it, remove it, or specify another file with -f; nothing was written"
         )),

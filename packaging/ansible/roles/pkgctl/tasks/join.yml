@@ -10,7 +10,8 @@
     # The command returns once the node is a voter.
     - name: Join the cluster
       ansible.builtin.command:
-        argv: [/usr/bin/pkgctl, cluster, join, "{{ pkgctl_token.stdout_lines[0] }}"]
+        argv: [/usr/bin/pkgctl, cluster, join, "-"]
+        stdin: "{{ pkgctl_token.stdout_lines[0] }}"
       register: pkgctl_join
       changed_when: true
       no_log: true
