@@ -191,7 +191,7 @@ impl Scenario {
             }
             ["maintenance", what, "by", by, "until", ms] => {
                 let until = Some(WallMillis(ms.parse().unwrap()));
-                let word = Directive { by: (*by).to_owned(), since: WallMillis(0), until };
+                let word = Directive::new((*by).to_owned(), WallMillis(0), until);
                 let node = self.state.node_named(&NodeName::new(*what).unwrap());
                 let maintenance = &mut self.state.maintenance;
                 match node {
@@ -209,7 +209,7 @@ impl Scenario {
             ["drained", name, "by", by, rest @ ..] => {
                 let until = rest.get(1).map(|ms| WallMillis(ms.parse().unwrap()));
                 let node = self.id(name);
-                self.state.drained.insert(node, Directive { by: (*by).to_owned(), since: WallMillis(0), until });
+                self.state.drained.insert(node, Directive::new((*by).to_owned(), WallMillis(0), until));
             }
             ["gives-way", package] => {
                 self.entry(package).owner.as_mut().expect("no owner line").gives_way = Some("another".into());
@@ -450,7 +450,7 @@ fn supposed(scenario: &Scenario, words: &[&str]) -> String {
         ["stop", name] => Supposition::Said(Command::StopPackage { package: package(name), scope: StopScope::Owner }),
         ["work", "on", name] => Supposition::Said(Command::BeginMaintenance {
             scope: Scope::Package(package(name)),
-            until: WallMillis(1_000_000),
+            until: Some(WallMillis(1_000_000)),
         }),
         ["drain", name] => Supposition::Said(Command::DrainNode { node: node(name), until: None }),
         ["halt", name] => {

@@ -129,7 +129,7 @@ async function maintenanceButton(kind, name, path, affected) {
     ...request,
     title: `Put ${name} in maintenance?`,
     verb: "Turn maintenance on",
-    note: `Nothing stops now. For the next two hours, ${effects.filter(Boolean).join(", and ")}.`,
+    note: `Nothing stops now. Until you end the maintenance, ${effects.filter(Boolean).join(", and ")}.`,
     finish: async () => `${name} is in maintenance`,
   });
 }

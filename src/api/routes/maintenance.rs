@@ -4,17 +4,17 @@ use axum::Json;
 use axum::extract::State;
 
 use super::body::{Body, By, PathName, name, node};
-use super::nodes::{TermRequest, end_of_term};
+use super::nodes::{TERM_MAX_MS, TermRequest, end_of_term};
 use super::packages::change;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::keep_running::KeepRunning;
 use crate::api::types::{Changed, WorkedOn};
 use crate::engine::maintenance::Scope;
-use crate::engine::{Command, WallMillis};
+use crate::engine::{Command, Feature, WallMillis};
 
-/// Default duration, so that forgotten maintenance ends automatically.
-pub const DEFAULT_DURATION_MS: u64 = 2 * 3_600_000;
+/// The default duration of `--keep-running`, which turns all failovers off.
+const KEEP_RUNNING_DEFAULT_MS: u64 = 2 * 3_600_000;
 
 /// `GET /v1/maintenance`: all scopes that are in maintenance.
 pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
@@ -22,13 +22,22 @@ pub async fn list<D: Backend>(State(backend): State<D>) -> Json<Vec<WorkedOn>> {
     Json(backend.read(|state| state.worked_on().into_iter().map(of).collect()))
 }
 
-fn end_time<D: Backend>(backend: &D, request: &TermRequest) -> Result<WallMillis, ApiError> {
-    Ok(end_of_term(backend, request)?
-        .unwrap_or_else(|| WallMillis(backend.wall().0.saturating_add(DEFAULT_DURATION_MS))))
+fn after<D: Backend>(backend: &D, ms: u64) -> WallMillis {
+    WallMillis(backend.wall().0.saturating_add(ms))
 }
 
 async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermRequest) -> Result<Json<Changed>, ApiError> {
-    let until = end_time(&backend, request)?;
+    let requested = end_of_term(&backend, request)?;
+    backend.linearize().await?;
+    let longest = after(&backend, TERM_MAX_MS);
+    let until = requested.or_else(|| {
+        backend.read(|state| match &state.maintenance.everything {
+            // `--keep-running` ends with this maintenance, and must keep its limit.
+            Some(current) if scope == Scope::Everything && state.coverage.is_on() => current.until,
+            Some(_) | None if state.supports(Feature::OpenMaintenance) => None,
+            Some(_) | None => Some(longest),
+        })
+    });
     change(&backend, Command::BeginMaintenance { scope, until }, by).await
 }
 
@@ -47,7 +56,8 @@ pub(super) async fn begin_keep_running<D: Backend>(
     by: By,
     Body(request): Body<TermRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    change(&backend, Command::BeginKeepRunning { until: end_time(&backend, &request)? }, by).await
+    let until = end_of_term(&backend, &request)?.unwrap_or_else(|| after(&backend, KEEP_RUNNING_DEFAULT_MS));
+    change(&backend, Command::BeginKeepRunning { until }, by).await
 }
 
 /// `GET /v1/maintenance/keep-running`: from this node's copy of the state, so that it works without a leader.

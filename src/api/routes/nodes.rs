@@ -15,7 +15,7 @@ use crate::api::types::Changed;
 use crate::engine::{Command, Rejected, Reply, WallMillis};
 
 /// Maximum duration of a timed drain or maintenance.
-const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
+pub(super) const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The duration of a drain or maintenance.
 #[derive(Debug, Default, Serialize, Deserialize)]

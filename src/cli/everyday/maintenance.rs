@@ -67,9 +67,10 @@ pub struct Begin {
     /// The scope
     #[command(flatten)]
     pub target: Target,
-    /// End maintenance mode automatically after this time; repeating the command restarts the timer
-    #[arg(long = "for", value_name = "TIME", default_value = "2h")]
-    pub time: Millis,
+    /// End maintenance mode automatically after this time; repeating the command restarts the timer [default: until
+    /// `maintenance off`, or 2h with --keep-running]
+    #[arg(long = "for", value_name = "TIME")]
+    pub time: Option<Millis>,
     /// With --all: turn failover off, so that packages keep running even if quorum is lost
     #[arg(long, conflicts_with_all = ["package", "node"])]
     keep_running: bool,
@@ -155,7 +156,7 @@ pub async fn maintenance(client: &Client, out: &Out, args: &MaintenanceArgs) -> 
 
 async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
     let scope = begin.target.scope();
-    let request = TermRequest { for_ms: Some(begin.time.0) };
+    let request = TermRequest { for_ms: begin.time.map(|time| time.0) };
     let target = if begin.keep_running { Route::BeginKeepRunning.into() } else { begin_route(&scope) };
     let changed: Changed = client.call(target, &request).await?;
     if begin.keep_running {
@@ -169,8 +170,17 @@ async fn on(client: &Client, out: &Out, begin: &Begin) -> Result<(), Failed> {
     } else {
         "but leases still apply: a node that loses quorum kills its packages"
     };
-    let time = humantime::format_duration(begin.time.duration());
-    out.say(&format!("{scope} is in maintenance for {time}: nothing is started, stopped or moved, {leases}"));
+    let period = match begin.time {
+        Some(time) => format!("for {}", humantime::format_duration(time.duration())),
+        None => {
+            let all: Vec<WorkedOn> = client.after_change().get(Route::Maintenance).await?;
+            match all.iter().find(|one| one.scope == scope).and_then(|one| one.word.until) {
+                Some(until) => format!("until {}", when(Some(until))),
+                None => "until you end it".to_owned(),
+            }
+        }
+    };
+    out.say(&format!("{scope} is in maintenance {period}: nothing is started, stopped or moved, {leases}"));
     out.value(&changed);
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::engine::{NodeId, Rejected, Reply, SessionId, WallMillis};
 
 /// Starts maintenance of every package and turns the mode on. Repeating it makes every owner report again.
 pub(super) fn begin(step: &mut Step, until: WallMillis) -> Result<Reply, Rejected> {
-    super::maintenance::begin(step, &Scope::Everything, until)?;
+    super::maintenance::begin(step, &Scope::Everything, Some(until))?;
     step.state.coverage.switch(true, step.index);
     step.record(NewEvent::new(EventKind::MaintenanceStarted, "failover is off: packages keep running without quorum"));
     Ok(Reply::Done)

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::step::{NewEvent, Step, clip};
 use crate::engine::event::EventKind;
-use crate::engine::maintenance::{Directive, NodeMaintenance, Scope};
+use crate::engine::maintenance::{Directive, LONG_AFTER, NodeMaintenance, Scope};
 use crate::engine::state::PackageEntry;
 use crate::engine::{Rejected, Reply, WallMillis};
 use crate::package::PackageName;
 
 /// Suspends automatic actions in `scope`. Starts and stops that are in progress still complete.
-pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result<Reply, Rejected> {
-    let word = Directive { by: clip(step.by), since: step.wall, until: Some(until) };
+pub(super) fn begin(step: &mut Step, scope: &Scope, until: Option<WallMillis>) -> Result<Reply, Rejected> {
+    let word = Directive::new(clip(step.by), step.wall, until);
     match scope {
         Scope::Everything => step.state.maintenance.everything = Some(word),
         Scope::Package(package) => {
@@ -30,6 +30,28 @@ pub(super) fn begin(step: &mut Step, scope: &Scope, until: WallMillis) -> Result
     }
     let why = format!("maintenance of {scope} begins: nothing is started, stopped or moved");
     record(step, scope, EventKind::MaintenanceStarted, why);
+    Ok(Reply::Done)
+}
+
+/// Warns once of maintenance that may have been forgotten. Repeating the command that began it restarts the time.
+pub(super) fn warn(step: &mut Step, scope: &Scope) -> Result<Reply, Rejected> {
+    let directive = match scope {
+        Scope::Everything => step.state.maintenance.everything.as_mut(),
+        Scope::Package(package) => step.state.maintenance.packages.get_mut(package),
+        Scope::Node(name) => {
+            let node = step.named(name)?;
+            step.state.maintenance.nodes.get_mut(&node).map(|node| &mut node.word)
+        }
+    };
+    let Some(directive) = directive.filter(|it| it.is_due_for_warning(step.wall)) else { return Ok(Reply::Already) };
+    directive.warned = true;
+    let why = format!(
+        "{scope} has been in maintenance for {LONG_AFTER}, set by {}: nothing is restarted or failed over until `pkgctl \
+         maintenance off {}`",
+        directive.by,
+        scope.arguments()
+    );
+    record(step, scope, EventKind::LongMaintenance, why);
     Ok(Reply::Done)
 }
 

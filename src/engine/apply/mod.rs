@@ -165,6 +165,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),
         Command::BeginMaintenance { scope, until } => maintenance::begin(step, scope, *until),
+        Command::WarnOfMaintenance { scope } => maintenance::warn(step, scope),
         Command::BeginKeepRunning { until } => keep_running::begin(step, *until),
         Command::ReportKeepRunning { report } => keep_running::report(step, *report),
         Command::EndMaintenance { scope } => maintenance::end(step, scope),

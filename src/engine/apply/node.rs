@@ -151,7 +151,7 @@ pub(super) fn network_problems(state: &State, node: NodeId, name: &NodeName) -> 
 
 pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
-    let drained = Directive { by: clip(step.by), since: step.wall, until };
+    let drained = Directive::new(clip(step.by), step.wall, until);
     let retries = super::switchover::draining(step.state, id);
     let before = step.state.drained.get(&id);
     if before.is_some_and(|before| before.until == until) {

@@ -327,9 +327,11 @@ pub enum Command {
     /// Starts maintenance: no package in the scope is started, stopped or moved.
     BeginMaintenance {
         scope: Scope,
-        /// When maintenance ends, by the leader's wall clock.
-        until: WallMillis,
+        /// When maintenance ends, by the leader's wall clock. None needs level 8, and lasts until it is ended.
+        until: Option<WallMillis>,
     },
+    /// Records the warning that maintenance has lasted for [`crate::engine::maintenance::LONG_AFTER`].
+    WarnOfMaintenance { scope: Scope },
     /// Starts maintenance of every package, during which owners keep their packages running without quorum.
     BeginKeepRunning {
         /// When the leader ends it, by its wall clock.

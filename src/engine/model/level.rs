@@ -233,6 +233,8 @@ features! {
     FixedDatabaseLocation = EIGHTH,
     /// Deleting a package ends the grants for it.
     GrantCleanup = EIGHTH,
+    /// Maintenance can last until it is ended, and causes a warning when it has lasted long.
+    OpenMaintenance = EIGHTH,
 }
 
 impl State {
@@ -366,6 +368,7 @@ impl Command {
     /// member has reported support for the new level.
     pub fn level(&self) -> Level {
         match self {
+            Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
             Command::ReportRestarts { .. } => Level::SEVENTH,
             Command::ReportLinks { .. } => Level::SEVENTH,
             Command::ChangeReplication { change: Change::ForcedStop { .. } | Change::AdoptStandby { .. }, .. } => {

@@ -123,6 +123,7 @@ event_kinds! {
         Misconfigured = "misconfigured", Warning, Own;
         Unready = "unready", Warning, Own;
         Ready = "ready", Info, Own, ends Unready;
+        LongMaintenance = "long_maintenance", Warning, Own;
         Moved = "moved", Info, Own;
         Running = "running", Info, Package;
         Run = "run", Info, Own;

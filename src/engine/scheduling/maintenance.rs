@@ -7,7 +7,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{NodeId, SessionId, State, WallMillis};
-use crate::package::{NodeName, PackageName};
+use crate::package::{Millis, NodeName, PackageName};
+
+/// Maintenance that has lasted this long may have been forgotten, and causes a warning.
+pub(crate) const LONG_AFTER: Millis = Millis::from_secs(2 * 3600);
 
 /// The author and period of an operator's drain or maintenance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,9 +20,20 @@ pub struct Directive {
     /// The end, by the leader's wall clock; `None` lasts until it is cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMillis>,
+    /// The warning about long maintenance has been recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub warned: bool,
 }
 
 impl Directive {
+    pub fn new(by: String, since: WallMillis, until: Option<WallMillis>) -> Self {
+        Self { by, since, until, warned: false }
+    }
+
+    pub(crate) fn is_due_for_warning(&self, now: WallMillis) -> bool {
+        !self.warned && now.0.saturating_sub(self.since.0) >= LONG_AFTER.0
+    }
+
     /// Whether the period has ended.
     pub fn is_over(&self, now: WallMillis) -> bool {
         self.until.is_some_and(|until| until <= now)

@@ -215,7 +215,7 @@ fn report_unmanaged(primitive: &Primitive<'_>, part: &Part) {
             primitive.must_resolve("is-managed=false", why);
         } else {
             let why = "pkgctl starts, monitors and moves every resource of a running package: suspend that with \
-                 `pkgctl maintenance on PACKAGE` (2 hours by default)";
+                 `pkgctl maintenance on PACKAGE`";
             primitive.cib.differs(primitive.element, &format!("{} {key}={value}", primitive.name()), why);
         }
     }

@@ -60,7 +60,7 @@ pub(super) fn findings(state: &State, inputs: &Inputs) -> Vec<Finding> {
     all
 }
 
-fn by_whom(Directive { by, since, until }: &Directive) -> String {
+fn by_whom(Directive { by, since, until, .. }: &Directive) -> String {
     let until = until.map_or_default(|until| format!(" until {}", until.utc()));
     format!("by {by} at {}{until}", since.utc())
 }

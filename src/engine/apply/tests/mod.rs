@@ -10,6 +10,7 @@ mod keys;
 mod kv;
 mod lease;
 mod links;
+mod maintenance;
 mod node;
 mod outage;
 mod owner;

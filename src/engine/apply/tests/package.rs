@@ -164,7 +164,7 @@ fn a_deleted_package_leaves_node_maintenance_from_level_4() {
     for (level, remains) in [(Level::THIRD, true), (Level::FOURTH, false)] {
         let mut log = Log::three();
         log.state.level = level;
-        let word = Directive { by: "root".to_owned(), since: WallMillis(0), until: None };
+        let word = Directive::new("root".to_owned(), WallMillis(0), None);
         log.state.maintenance.nodes.insert(log.nodes[0], NodeMaintenance { word, packages: [p1()].into() });
         let revision = log.state.packages[&p1()].revision;
         assert_eq!(log.say(Command::DeletePackage { package: p1(), revision }), Reply::Done);

@@ -95,7 +95,7 @@ fn a_clean_reboot_is_only_informational() {
 fn a_shutdown_that_stops_a_package_in_maintenance_is_a_warning() {
     let (mut log, token) = running(Level::SIXTH);
     let scope = crate::engine::maintenance::Scope::Package(p1());
-    log.say(Command::BeginMaintenance { scope, until: WallMillis(3_600_000) });
+    log.say(Command::BeginMaintenance { scope, until: Some(WallMillis(3_600_000)) });
     announce(&mut log, 0, true);
     assert_eq!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Done);
     expire(&mut log, 0);

@@ -1,6 +1,7 @@
 //! Ends what lasts only for a time: failures, shutdown announcements, maintenance and drains.
 
 use super::{FAILURE_LASTS, Observations, Plan};
+use crate::engine::maintenance::LONG_AFTER;
 use crate::engine::retry::{Failures, is_over};
 use crate::engine::state::{Eligibility, State};
 use crate::engine::{Command, Feature};
@@ -36,12 +37,14 @@ pub(super) fn cancel_stale_shutdowns(state: &State, seen: &Observations, plan: &
     }
 }
 
-/// Ends maintenance and drains whose period has expired.
+/// Ends maintenance and drains whose period has expired, and warns of long maintenance.
 pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan) {
     for (scope, directive) in state.worked_on() {
         if directive.is_over(seen.wall) {
             let why = format!("the maintenance period that {} set for {scope} has expired", directive.by);
             plan.propose(Command::EndMaintenance { scope }, why);
+        } else if state.supports(Feature::OpenMaintenance) && directive.is_due_for_warning(seen.wall) {
+            plan.propose(Command::WarnOfMaintenance { scope }, format!("it has lasted for {LONG_AFTER}"));
         }
     }
     for (node, directive) in &state.drained {

@@ -95,7 +95,7 @@ impl Operator<'_> {
             Operation::Harmless(fault) | Operation::Node(_, NodeAction::Fail(fault)) => inject(fault).await,
             Operation::Node(at, NodeAction::Drain { force }) => self.drain(self.name(*at), *force).await?,
             Operation::Node(at, NodeAction::Maintenance) => {
-                self.submit(Command::BeginMaintenance { scope: Scope::Node(self.name(*at)), until: NEVER }).await;
+                self.submit(Command::BeginMaintenance { scope: Scope::Node(self.name(*at)), until: Some(NEVER) }).await;
             }
             Operation::Node(at, NodeAction::Capacity(amount)) => {
                 let capacities = [(CAPACITY.to_owned(), Some(*amount))].into();
@@ -116,7 +116,9 @@ impl Operator<'_> {
             PackageAction::Move { to, force } => switchover(&state, entry, Some(&self.name(to)), force)?,
             PackageAction::Stop => Command::StopPackage { package, scope: StopScope::Owner },
             PackageAction::Restart => Command::RestartPackage { package },
-            PackageAction::Maintenance => Command::BeginMaintenance { scope: Scope::Package(package), until: NEVER },
+            PackageAction::Maintenance => {
+                Command::BeginMaintenance { scope: Scope::Package(package), until: Some(NEVER) }
+            }
             PackageAction::Clear(at) => Command::ClearFailure { package, node: self.name(at) },
             PackageAction::Update { on, is_bad } => return self.update(&state, entry, on, is_bad).await,
             PackageAction::Halt | PackageAction::Delete => {
