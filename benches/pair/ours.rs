@@ -42,7 +42,8 @@ impl Manager for Pkgctl {
     }
 
     fn set_fence_delay(lab: &Lab, delay: &str) -> Result<()> {
-        pkgctl(lab, NODES[0], &format!("cluster two-node on --auto-fence --fence-delay {delay}")).map(drop)
+        pkgctl(lab, NODES[0], &format!("cluster two-node on --auto-fence --without-gateway --fence-delay {delay}"))
+            .map(drop)
     }
 
     fn check_settled(lab: &Lab) -> Result<()> {

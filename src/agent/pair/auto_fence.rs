@@ -61,7 +61,7 @@ impl Attempt {
         let answered = fencer.platform.now();
         let has_returned = self.was_unreachable || may_have_waited(answered.since(asked), self.usual_call);
         let ready = answered + self.delay + if has_returned { RECONNECT_WITHIN } else { Duration::ZERO };
-        let fence_delay = fencer.consensus.read(|state| state.two_node.fence_delay.unwrap_or_default().duration());
+        let fence_delay = fencer.consensus.read(|state| state.fence_delay().unwrap_or_default().duration());
         let mut turn = ready + until_own_turn(ready.since(self.overdue + self.delay), fence_delay);
         let mut has_yielded = false;
         // A peer that is off cannot fence this node, so it needs no head start.

@@ -82,7 +82,10 @@ impl<P: Platform> Pair<P> {
 impl<P: Platform> Agent<P> {
     /// The tests of this node and, if it answers, of its peer. Empty outside a pair.
     pub(crate) async fn test_gateways_of_pair(&self) -> Vec<GatewayTest> {
-        let Some(peer) = self.consensus.read(|state| state.peer_of(self.me)) else { return Vec::new() };
+        // The test precedes the mode, if automatic fencing is turned on with it.
+        let others: Vec<NodeId> =
+            self.consensus.read(|state| state.nodes.keys().copied().filter(|id| *id != self.me).collect());
+        let [peer] = others[..] else { return Vec::new() };
         let (own, of_peer) = join(self.test_own_gateways(), self.test_gateways_of(peer)).await;
         [own].into_iter().chain(of_peer).collect()
     }

@@ -12,8 +12,8 @@ use crate::api::types::two_node::{GatewayTest, PeerStatus, TwoNodeRequest, TwoNo
 use crate::engine::apply::check_two_node;
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::two_node::FENCE_DELAY_DEFAULT;
-use crate::engine::{Command, NodeId, Rejected, Reply};
+use crate::engine::two_node::{FENCE_DELAY_DEFAULT, FencingChoices, TwoNode};
+use crate::engine::{Command, Feature, NodeId, Rejected, Reply};
 use crate::maps::CollectMap;
 use crate::package::Millis;
 
@@ -36,7 +36,8 @@ pub(super) async fn show<D: Backend>(State(backend): State<D>) -> Json<TwoNodeSt
         TwoNodeStatus {
             on: state.two_node.on,
             auto_fence: state.two_node.fence_delay.is_some(),
-            fence_delay_ms: state.two_node.fence_delay.map(|delay| delay.0),
+            fence_delay_ms: state.fence_delay().map(|delay| delay.0),
+            without_gateway: state.two_node.choices.without_gateway,
             power_off_ms: timed
                 .filter_map(|(id, took)| Some((state.nodes.get(id)?.name.clone(), took.0)))
                 .collect_map(),
@@ -55,28 +56,64 @@ pub(super) async fn gateways<D: Backend>(State(backend): State<D>) -> Json<Vec<G
 pub(super) async fn set<D: Backend>(
     State(backend): State<D>,
     by: By,
-    Body(TwoNodeRequest { on, auto_fence, fence_delay_ms }): Body<TwoNodeRequest>,
+    Body(request): Body<TwoNodeRequest>,
 ) -> Result<Json<Changed>, ApiError> {
-    if (auto_fence && !on) || (fence_delay_ms.is_some() && !auto_fence) {
-        let why = "'fence_delay_ms' requires 'auto_fence', which requires 'on'";
-        return Err(Rejected::TwoNode { why: why.to_owned() }.into());
-    }
-    let fence_delay = auto_fence.then(|| fence_delay_ms.map_or(FENCE_DELAY_DEFAULT, Millis));
     backend.linearize().await?;
+    let on = request.on;
+    let (fence_delay, mut choices) = backend.read(|state| fencing_settings(state.two_node, request))?;
     backend.read(|state| check_two_node(state, on, fence_delay))?;
     if on && !backend.read(|state| state.two_node.on) {
         check_keepers(&backend).await?;
     }
-    if auto_fence {
+    if request.auto_fence == Some(true) {
         test_devices(&backend).await?;
+        if !choices.without_gateway {
+            check_gateways(&backend).await?;
+        }
     }
-    let command = Command::SetTwoNode { on, fence_delay };
+    if !backend.read(|state| state.supports(Feature::MeasuredFenceDelay)) {
+        choices = FencingChoices::default();
+    }
+    let command = Command::SetTwoNode { on, fence_delay, choices };
     let changed = change(&backend, command.clone(), by.clone()).await?;
     // The follower learns that an entry is committed no later than with the next one. Only then does the mode protect it.
     if changed.reply == Reply::Done {
         backend.submit(command, by.0).await?;
     }
     Ok(changed)
+}
+
+/// The configured fence delay and the operator's choices after a request.
+fn fencing_settings(current: TwoNode, request: TwoNodeRequest) -> Result<(Option<Millis>, FencingChoices), Rejected> {
+    let refuse = |why: &str| Err(Rejected::TwoNode { why: why.to_owned() });
+    let is_automatic = match request.auto_fence {
+        Some(true) if !request.on => return refuse("'auto_fence' requires 'on'"),
+        Some(is_automatic) => is_automatic,
+        None => request.on && current.fence_delay.is_some(),
+    };
+    if !is_automatic {
+        if request.fence_delay_ms.is_some() || request.without_gateway {
+            return refuse("these settings apply only to automatic fencing; add --auto-fence");
+        }
+        return Ok((None, FencingChoices::default()));
+    }
+    let delay = request.fence_delay_ms.map(Millis).or(current.fence_delay).unwrap_or(FENCE_DELAY_DEFAULT);
+    let choices = FencingChoices {
+        is_delay_set: request.fence_delay_ms.is_some() || current.choices.is_delay_set,
+        without_gateway: request.without_gateway || current.choices.without_gateway,
+    };
+    Ok((Some(delay), choices))
+}
+
+/// Each node needs a machine whose silence shows that it is cut off.
+async fn check_gateways<D: Backend>(backend: &D) -> Result<(), Rejected> {
+    let tests = backend.test_gateways().await;
+    let why = match tests.iter().find_map(GatewayTest::risk) {
+        Some((risk, remedy)) => format!("{risk}; {remedy}, or accept that with --without-gateway"),
+        None if tests.len() < 2 => "the other node has not tested its gateway; retry when it responds".to_owned(),
+        None => return Ok(()),
+    };
+    Err(Rejected::TwoNode { why })
 }
 
 /// A keeper of an earlier release would ignore the mode, and still stop with its peer.

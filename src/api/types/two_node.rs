@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use super::FenceTest;
 use crate::engine::LogIndex;
 use crate::package::{NodeName, PackageName};
 
-/// `PUT /v1/cluster/two-node`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+/// `PUT /v1/cluster/two-node`. Settings that it omits stay as they are.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TwoNodeRequest {
     pub on: bool,
-    #[serde(default)]
-    pub auto_fence: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_fence: Option<bool>,
     #[serde(default)]
     pub fence_delay_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_gateway: bool,
 }
 
 /// `GET /v1/cluster/two-node`, from the responding node's copy of the state.
@@ -25,7 +28,11 @@ pub(crate) struct TwoNodeRequest {
 pub(crate) struct TwoNodeStatus {
     pub on: bool,
     pub auto_fence: bool,
+    /// The delay in effect.
     pub fence_delay_ms: Option<u64>,
+    /// An operator has accepted automatic fencing without a gateway that answers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_gateway: bool,
     /// How long the last timed power-off of each node took.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub power_off_ms: BTreeMap<NodeName, u64>,
@@ -54,6 +61,29 @@ pub struct GatewayTest {
     pub(crate) gateways: Vec<IpAddr>,
     /// One of them, or a `ping` target of the node's packages, has answered a ping.
     pub(crate) answered: bool,
+}
+
+impl GatewayTest {
+    /// The risk and its remedy, unless a machine has answered. A node yields its turn only if one has fallen silent.
+    pub(crate) fn risk(&self) -> Option<(String, &'static str)> {
+        let Self { node, gateways, answered } = self;
+        if *answered {
+            return None;
+        }
+        let (cause, remedy) = if gateways.is_empty() {
+            (
+                format!("{node} has no default gateway that it can ping"),
+                "set `ping` in a package to a router or another host that answers",
+            )
+        } else {
+            (
+                format!("the default gateway of {node} ({}) does not answer pings", gateways.iter().join(", ")),
+                "permit ICMP echo on the gateway, or set `ping` in a package to a host that answers",
+            )
+        };
+        let effect = format!("if {node} is cut off from the network as the owner, it powers off the healthy standby");
+        Some((format!("{cause}, so {effect}"), remedy))
+    }
 }
 
 /// The other node of a pair.

@@ -41,16 +41,23 @@ risks of this mode, which a witness avoids (docs/guides/two-nodes.md):
 #[derive(Clone, Debug, Subcommand)]
 #[non_exhaustive]
 pub enum TwoNodeArgs {
-    /// Turn the mode on, or replace its settings
+    /// Turn the mode on, or change the settings that you name
     #[non_exhaustive]
     On {
         /// Power off an unresponsive peer and take over automatically; both nodes need a working fence device
         #[arg(long)]
         auto_fence: bool,
+        /// Turn automatic fencing off
+        #[arg(long, conflicts_with_all = ["auto_fence", "fence_delay", "without_gateway"])]
+        no_auto_fence: bool,
         /// How long the node with fewer packages waits before it fences, so that a partition does not power off both
-        /// nodes; must be at least 1.5 times the time that a power-off takes [default: 10s]
-        #[arg(long, value_name = "TIME", requires = "auto_fence")]
+        /// nodes; pkgctl raises it to 1.5 times the slower power-off [default: 10s, or 30s until both are timed]
+        #[arg(long, value_name = "TIME")]
         fence_delay: Option<Millis>,
+        /// Fence automatically even if no gateway or `ping` target answers, so that an owner that is cut off can power
+        /// off the healthy standby
+        #[arg(long)]
+        without_gateway: bool,
     },
     /// Turn the mode off; the loss of either node then stops all packages
     Off,
@@ -60,13 +67,16 @@ pub enum TwoNodeArgs {
 
 pub(in crate::cli) async fn two_node(client: &Client, out: &Out, verb: &TwoNodeArgs) -> Result<(), Failed> {
     let request = match *verb {
-        TwoNodeArgs::On { auto_fence, fence_delay } => {
-            TwoNodeRequest { on: true, auto_fence, fence_delay_ms: fence_delay.map(|delay| delay.0) }
-        }
-        TwoNodeArgs::Off => TwoNodeRequest { on: false, auto_fence: false, fence_delay_ms: None },
+        TwoNodeArgs::On { auto_fence, no_auto_fence, fence_delay, without_gateway } => TwoNodeRequest {
+            on: true,
+            auto_fence: (auto_fence || no_auto_fence).then_some(auto_fence),
+            fence_delay_ms: fence_delay.map(|delay| delay.0),
+            without_gateway,
+        },
+        TwoNodeArgs::Off => TwoNodeRequest::default(),
         TwoNodeArgs::Status => return show(client, out).await,
     };
-    if request.auto_fence {
+    if request.auto_fence == Some(true) {
         out.progress("testing the fence devices");
     }
     client.call::<_, Changed>(Route::SetTwoNode, &request).await?;

@@ -198,7 +198,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),
-        Command::SetTwoNode { on, fence_delay } => two_node::set(step, *on, *fence_delay),
+        Command::SetTwoNode { on, fence_delay, choices } => two_node::set(step, *on, *fence_delay, *choices),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),
         Command::ChangeCredentials(change) => credentials::change(step, change),

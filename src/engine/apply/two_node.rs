@@ -5,18 +5,24 @@ use crate::engine::command::Entry;
 use crate::engine::event::EventKind;
 use crate::engine::fence::{FenceAction, Fencing, TIMEOUT_MAX};
 use crate::engine::lease::Rules;
-use crate::engine::two_node::TwoNode;
+use crate::engine::two_node::{FencingChoices, TwoNode};
 use crate::engine::{Command, Feature, LogIndex, NodeId, Rejected, Reply, SessionId, SetId, State, WallMillis};
 use crate::package::Millis;
 
 /// Changes the settings. The proposer must test the fence devices.
-pub(super) fn set(step: &mut Step, on: bool, fence_delay: Option<Millis>) -> Result<Reply, Rejected> {
+pub(super) fn set(
+    step: &mut Step,
+    on: bool,
+    fence_delay: Option<Millis>,
+    choices: FencingChoices,
+) -> Result<Reply, Rejected> {
     let fence_delay = if on { fence_delay } else { None };
     check_two_node(step.state, on, fence_delay)?;
-    if (step.state.two_node.on, step.state.two_node.fence_delay) == (on, fence_delay) {
+    let current = step.state.two_node;
+    if current == (TwoNode { on, changed: current.changed, fence_delay, choices }) {
         return Ok(Reply::Already);
     }
-    step.state.two_node = TwoNode { on, changed: step.index, fence_delay };
+    step.state.two_node = TwoNode { on, changed: step.index, fence_delay, choices };
     let why = match (on, fence_delay) {
         (false, _) => "two-node mode is off",
         (true, None) => "two-node mode is on, with manual takeover",

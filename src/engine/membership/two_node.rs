@@ -7,16 +7,19 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::dependencies::bases;
+use crate::engine::fence::turns::shortest_delay;
 use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::placement::{Barred, Obstacle, place};
 use crate::engine::replication::Group;
 use crate::engine::state::{Desired, PackageEntry, Phase, Session, VoterLife};
-use crate::engine::{LogIndex, NodeId, SessionId, State, WallMillis};
+use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::Millis;
 use crate::package::kind::ReplicationMode;
 
 /// The default of `--fence-delay`. It must exceed the time that a device needs to cut the power.
 pub(crate) const FENCE_DELAY_DEFAULT: Millis = Millis::from_secs(10);
+/// Replaces that default until a power-off of each node has been timed.
+const FENCE_DELAY_UNTIMED: Millis = Millis::from_secs(30);
 /// The shortest silence after which the peer is fenced. A crashed keeper restarts sooner. A lease resumes only after a shorter
 /// stall (P8).
 pub(crate) const SILENCE_MIN: Duration = Duration::from_secs(5);
@@ -29,8 +32,25 @@ pub struct TwoNode {
     pub on: bool,
     /// The entry that last changed the settings.
     pub changed: LogIndex,
-    /// The head start of the preferred node; none unless takeovers are automatic.
+    /// The least head start of the preferred node; none unless takeovers are automatic. [`State::fence_delay`] is the one in effect.
     pub fence_delay: Option<Millis>,
+    #[serde(default, skip_serializing_if = "FencingChoices::is_default")]
+    pub choices: FencingChoices,
+}
+
+/// What an operator has chosen explicitly for automatic fencing. It is stored from level 8 on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FencingChoices {
+    /// The delay was set, even if it equals the default.
+    pub is_delay_set: bool,
+    /// The pair may lack a gateway that answers.
+    pub without_gateway: bool,
+}
+
+impl FencingChoices {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl TwoNode {
@@ -186,12 +206,26 @@ impl State {
         self.peer_of(node).is_some_and(|peer| self.fences_automatically(peer) && helps(peer))
     }
 
+    /// The fence delay in effect, if takeovers are automatic. It follows from the log, so both nodes have the same.
+    pub fn fence_delay(&self) -> Option<Millis> {
+        let configured = self.two_node.fence_delay?;
+        if !self.supports(Feature::MeasuredFenceDelay) {
+            return Some(configured);
+        }
+        // Before level 8, the default was stored as if it had been set.
+        let is_set = self.two_node.choices.is_delay_set || configured != FENCE_DELAY_DEFAULT;
+        let is_timed = self.nodes.keys().all(|node| self.power_off_times.contains_key(node));
+        let least = if is_set || is_timed { configured } else { FENCE_DELAY_UNTIMED };
+        let slowest = self.power_off_times.values().max().copied().unwrap_or_default();
+        Some(least.max(shortest_delay(slowest)))
+    }
+
     /// How long `me` lets its peer fence first, so that a partition does not power off both nodes. The node with more
     /// packages goes first, and on a tie the one with the lower id.
     pub(crate) fn fence_delay_of(&self, me: NodeId, peer: NodeId) -> Duration {
         let owners = || self.packages.values().filter_map(|entry| entry.owner.as_ref());
         let rank = |node: NodeId| (owners().filter(|owner| owner.node == node).count(), std::cmp::Reverse(node));
-        self.two_node.fence_delay.unwrap_or_default().duration() * u32::from(rank(me) < rank(peer))
+        self.fence_delay().unwrap_or_default().duration() * u32::from(rank(me) < rank(peer))
     }
 }
 

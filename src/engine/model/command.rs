@@ -8,8 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::engine::Rejected;
+use crate::engine::Rejected;
 use crate::engine::containment::ContainmentReport;
 use crate::engine::event::{ResourceStep, Timeline};
 use crate::engine::everywhere::LocalReport;
@@ -20,6 +19,8 @@ use crate::engine::maintenance::Scope;
 use crate::engine::operator::{ClientName, Grant};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
+#[doc(hidden)]
+pub use crate::engine::two_node::FencingChoices;
 use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName};
 
@@ -484,6 +485,8 @@ pub enum Command {
         on: bool,
         /// Set for automatic takeovers; see [`crate::engine::two_node::TwoNode::fence_delay`].
         fence_delay: Option<Millis>,
+        #[serde(default, skip_serializing_if = "FencingChoices::is_default")]
+        choices: FencingChoices,
     },
     /// Outages have begun or ended. From level 6 on, this also ends the stages of planned reboots that have run out of time.
     ReportOutages {

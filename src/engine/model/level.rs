@@ -235,6 +235,8 @@ features! {
     GrantCleanup = EIGHTH,
     /// Maintenance can last until it is ended, and causes a warning when it has lasted long.
     OpenMaintenance = EIGHTH,
+    /// A pair's fence delay follows from the timed power-offs.
+    MeasuredFenceDelay = EIGHTH,
 }
 
 impl State {
@@ -369,6 +371,7 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
+            Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
             Command::ReportRestarts { .. } => Level::SEVENTH,
             Command::ReportLinks { .. } => Level::SEVENTH,
             Command::ChangeReplication { change: Change::ForcedStop { .. } | Change::AdoptStandby { .. }, .. } => {

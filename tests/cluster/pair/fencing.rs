@@ -35,7 +35,10 @@ impl Fenced {
                 &["fence", "set", node, "--unchecked", "--agent", &agent, "--action", "off", "--timeout", "20s"],
             );
         }
-        pair.bench.ctl("n1", &["cluster", "two-node", "on", "--auto-fence", "--fence-delay", fence_delay]);
+        let level = || pair.bench.cluster()["cluster"]["level"].clone();
+        pair.bench.until("the cluster is at the newest level", || level() == pkgctl::engine::Level::PROGRAM.0);
+        let enable = format!("cluster two-node on --auto-fence --without-gateway --fence-delay {fence_delay}");
+        expect(run(&pair.bench, "n1", &enable), 0, "with automatic fencing");
         Some(pair)
     }
 
@@ -80,9 +83,12 @@ impl Fenced {
 
     /// The recorded duration of the node's last power-off, in milliseconds.
     fn power_off_time(&self, from: &str, node: &str) -> Option<u64> {
+        self.mode(from)["power_off_ms"][node].as_u64()
+    }
+
+    fn mode(&self, from: &str) -> serde_json::Value {
         let (_, said) = run(&self.bench, from, "cluster two-node status --json");
-        let mode: serde_json::Value = said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap();
-        mode["power_off_ms"][node].as_u64()
+        said.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap()
     }
 
     /// Waits until `doctor` passes on the node, and returns its output.
@@ -121,7 +127,7 @@ fn a_returning_network_cancels_fencing_and_a_sent_command_blocks_moves() {
     assert_eq!(NODES.map(|node| pair.calls(node, "off")), [0, 0]);
 
     // This time the command is already under way.
-    bench.ctl("n1", &["cluster", "two-node", "on", "--auto-fence", "--fence-delay", "10m"]);
+    bench.ctl("n1", &["cluster", "two-node", "on", "--fence-delay", "10m"]);
     pair.write("off.unreachable", "");
     bench.lab.cut("n2", Direction::Both).unwrap();
     bench.until("n1 sends the command", || pair.calls("n2", "off") > 0);
@@ -202,7 +208,7 @@ fn an_owner_whose_disk_hangs_is_fenced_once_its_agent_is_silent() {
 }
 
 #[lab]
-fn doctor_compares_the_fence_delay_with_timed_power_offs() {
+fn the_fence_delay_follows_the_timed_power_offs() {
     let Some(pair) = Fenced::new("2s") else { return };
     let bench = &pair.bench;
     // Slow calls alone prove nothing.
@@ -217,11 +223,10 @@ fn doctor_compares_the_fence_delay_with_timed_power_offs() {
     pair.order_power_off();
     assert_eq!(pair.power_off_time("n1", "n2"), took, "n2 was already off");
     pair.restore_power("n2");
-    let (code, said) = run(bench, "n2", "doctor");
-    assert!(code == 1 && said.contains("power-off of n2 took") && said.contains("timed for n1;"), "{said}");
-    let remedy = said.split("`pkgctl ").find(|command| command.starts_with("cluster two-node on")).unwrap();
-    expect(run(bench, "n1", remedy.split_once('`').unwrap().0), 0, "with automatic fencing");
-    pair.passing_doctor("n1");
+    for node in NODES {
+        assert_eq!(pair.mode(node)["fence_delay_ms"].as_u64(), took.map(|took| (took * 3).div_ceil(2)));
+    }
+    assert!(pair.passing_doctor("n2").contains("timed for n1;"));
 
     // Another device must be timed anew. That also works while its node has no vote.
     let agent = pair.directory.join("fence").display().to_string();
@@ -233,21 +238,30 @@ fn doctor_compares_the_fence_delay_with_timed_power_offs() {
 }
 
 #[lab]
-fn doctor_advises_unless_each_node_has_a_gateway_that_answers() {
+fn automatic_fencing_needs_a_gateway_that_answers_and_outlasts_a_repeated_command() {
     let Some(pair) = Fenced::new("10s") else { return };
     let bench = &pair.bench;
+    let two_node = |words: &str| run(bench, "n1", &format!("cluster two-node {words}"));
     assert!(pair.passing_doctor("n1").contains("advice: n2 has no default gateway"));
+    expect(two_node("on"), 0, "with automatic fencing and a fence delay of 10s");
+    expect(two_node("on --auto-fence"), 0, "with automatic fencing and a fence delay of 10s");
+    expect(two_node("on --no-auto-fence"), 0, "take over with `pkgctl fence confirm NODE`");
+    expect(two_node("on --fence-delay 5s"), 4, "add --auto-fence");
+    expect(two_node("off"), 0, "is off");
+    expect(two_node("on --auto-fence"), 4, "has no default gateway");
 
     let gateway = floating_address(98);
     on(bench, CLIENT, &format!("ip address add {gateway}/32 dev eth0"));
     for node in NODES {
         on(bench, node, &format!("ip route replace default via {gateway}"));
     }
-    bench.until("the advice is gone", || !pair.passing_doctor("n1").contains("gateway"));
+    bench.until("the gateway answers", || two_node("on --auto-fence").1.contains("a fence delay of 30s"));
+    pair.passing_doctor("n1");
 
     on(bench, CLIENT, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all");
-    bench.until("both nodes are named", || {
-        let said = pair.passing_doctor("n2");
-        NODES.iter().all(|node| said.contains(&format!("gateway of {node} ({gateway}) does not answer pings")))
+    bench.until("doctor fails for both nodes", || {
+        let (code, said) = run(bench, "n2", "doctor");
+        let is_named = |node: &&str| said.contains(&format!("problem: the default gateway of {node} ({gateway})"));
+        code == 1 && NODES.iter().all(is_named)
     });
 }

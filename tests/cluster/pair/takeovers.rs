@@ -152,7 +152,7 @@ fn automatic_fencing_prefers_the_owner_and_needs_a_working_device() {
         set_power(node, action);
         fs::remove_file(request).unwrap();
     };
-    let enable = || run(&bench, "n1", "cluster two-node on --auto-fence --fence-delay 10m");
+    let enable = || run(&bench, "n1", "cluster two-node on --auto-fence --without-gateway --fence-delay 10m");
     expect(enable(), 4, "has no fence device");
     fs::write(file("fence"), FENCE_AGENT).unwrap();
     fs::set_permissions(file("fence"), fs::Permissions::from_mode(0o755)).unwrap();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::links::{Path, PathState};
+use pkgctl::engine::two_node::FencingChoices;
 use pkgctl::engine::{Command, Level, State};
 
 use crate::check::idle::Idle;
@@ -83,7 +84,8 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     let cluster = Cluster { world, machines: &world.machines()[..size] };
     cluster.until("the level is raised", |state| state.level == Level::PROGRAM).await?;
     if size == 2 {
-        setup::submit(world, Command::SetTwoNode { on: true, fence_delay: None }).await?;
+        setup::submit(world, Command::SetTwoNode { on: true, fence_delay: None, choices: FencingChoices::default() })
+            .await?;
     }
     let idle = Idle::now(world);
     cluster.add().await?;

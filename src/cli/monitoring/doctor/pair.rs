@@ -19,24 +19,25 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(slowest.and_then(|(node, took)| short_delay(delay, node, Millis(*took))));
     findings.extend(unverified_delay(delay, &untimed, survey.cluster.level));
-    findings.extend(survey.gateways.iter().filter_map(silent_gateway));
+    findings.extend(survey.gateways.iter().filter_map(|test| silent_gateway(test, mode.without_gateway)));
     findings
 }
 
+/// From level 8 on, the delay follows the measurement.
 fn short_delay(delay: Millis, node: &NodeName, took: Millis) -> Option<Finding> {
-    let took = took.duration();
-    if shortest_delay(took) <= delay.duration() {
+    if shortest_delay(took) <= delay {
         return None;
     }
     let message = format!(
         "the last power-off of {node} took {:.1} s, which is too slow for the fence delay of {delay}: a partition can \
          power off both nodes",
-        took.as_secs_f64()
+        took.duration().as_secs_f64()
     );
     // The margin covers the variation between power-offs.
-    let fitting = (shortest_delay(took + took / 5).as_secs() + 1).min(TIMEOUT_MAX.duration().as_secs());
+    let fitting =
+        (shortest_delay(Millis(took.0 + took.0 / 5)).duration().as_secs() + 1).min(TIMEOUT_MAX.duration().as_secs());
     let remedy = format!(
-        "run `pkgctl cluster two-node on --auto-fence --fence-delay {fitting}s`; or repair the device, and time it again \
+        "run `pkgctl cluster two-node on --fence-delay {fitting}s`; or repair the device, and time it again \
          with `pkgctl fence reboot {node} --force` on the other node"
     );
     Some(Finding::problem(FindingKind::FenceDelay, message, remedy).nodes([node]))
@@ -60,25 +61,15 @@ fn unverified_delay(delay: Millis, untimed: &[&NodeName], level: Level) -> Optio
     Some(Finding::advice(FindingKind::FenceDelay, message, remedy).nodes(untimed.iter().copied()))
 }
 
-/// A node yields its turn only if a machine that used to answer has fallen silent.
-fn silent_gateway(GatewayTest { node, gateways, answered }: &GatewayTest) -> Option<Finding> {
-    if *answered {
-        return None;
-    }
-    let (cause, remedy) = if gateways.is_empty() {
-        (
-            format!("{node} has no default gateway that it can ping"),
-            "set `ping` in a package to a router or another host that answers",
-        )
+fn silent_gateway(test: &GatewayTest, is_accepted: bool) -> Option<Finding> {
+    let (message, remedy) = test.risk()?;
+    let finding = if is_accepted {
+        Finding::advice(FindingKind::Gateway, message, remedy)
     } else {
-        (
-            format!("the default gateway of {node} ({}) does not answer pings", list(gateways)),
-            "permit ICMP echo on the gateway, or set `ping` in a package to a host that answers",
-        )
+        let accept = "or accept that with `pkgctl cluster two-node on --without-gateway`";
+        Finding::problem(FindingKind::Gateway, message, format!("{remedy}, {accept}"))
     };
-    let message =
-        format!("{cause}, so if {node} is cut off from the network as the owner, it powers off the healthy standby");
-    Some(Finding::advice(FindingKind::Gateway, message, remedy).nodes([node]))
+    Some(finding.nodes([&test.node]))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::engine::kv::{self, Change, Compare, Condition, Guard, Key, RequestId,
 use crate::engine::operator::{ClientName, Grant, Role};
 use crate::engine::recovery::{RestartCount, RestartReport};
 use crate::engine::state::{ResourceReport, ResourceState, Watchdog};
+use crate::engine::two_node::FencingChoices;
 use crate::engine::{check, codec};
 
 /// Small numbers match existing ids; large ones probe for overflows.
@@ -182,14 +183,14 @@ fn nodes_and_leases() -> impl Strategy<Value = Command> {
 fn grant() -> impl Strategy<Value = Grant> {
     let role = prop_oneof![Just(Role::Viewer), Just(Role::Operator), Just(Role::Admin)];
     let packages = prop::collection::btree_set("[pq]".prop_map(|name| PackageName::new(name).unwrap()), 0..2);
-    (role, packages).prop_map(|(role, packages)| Grant { role, packages })
+    (role, packages).prop_map(|(role, packages)| Grant { role, packages, no_packages: false })
 }
 
 fn keys() -> impl Strategy<Value = Command> {
     let id = || prop_oneof![8 => 1..4u32, 1 => any::<u32>()];
     prop_oneof![
         Just(Command::RotateKey),
-        any::<bool>().prop_map(|on| Command::SetTwoNode { on, fence_delay: None }),
+        any::<bool>().prop_map(|on| Command::SetTwoNode { on, fence_delay: None, choices: FencingChoices::default() }),
         ("[ab]", number(), prop::option::of("[xy]"))
             .prop_map(|(target, up_to, lost)| { Command::SayTold { target, up_to: LogIndex(up_to), lost } }),
         id().prop_map(|id| Command::AddKey { id, key: DatagramKey([2; 32]) }),
@@ -235,6 +236,10 @@ fn owners() -> impl Strategy<Value = Command> {
         (package_name(), number(), prop::option::of(".{0,600}"))
             .prop_map(|(package, node, problem)| Command::ReportReadiness { package, node: NodeId(node), problem }),
         (number(), number()).prop_map(|(node, ms)| Command::ReportPowerOff { node: NodeId(node), took: Millis(ms) }),
+        (package_name(), number()).prop_map(|(package, id)| Command::EndStopWait { package, session: SessionId(id) }),
+        package_name().prop_map(|package| Command::WarnOfMaintenance {
+            scope: crate::engine::maintenance::Scope::Package(package)
+        }),
         (package_name(), number(), 0..300usize).prop_map(|(package, token, resources)| {
             let count = RestartCount { resource: ResourceName::new("program").unwrap(), recent: 1, remaining: 2 };
             let report = RestartReport { counts: vec![count; resources], kill: None };

@@ -5,9 +5,11 @@ use std::assert_matches;
 use super::*;
 use crate::engine::apply::{PeerOff, take_over};
 use crate::engine::fence::{FenceAction, FenceDevice, LeveledDevice, TIMEOUT_DEFAULT};
+use crate::engine::two_node::FencingChoices;
 use crate::engine::two_node::NotCurrent;
 
-const ON: Command = Command::SetTwoNode { on: true, fence_delay: None };
+const UNCHOSEN: FencingChoices = FencingChoices { is_delay_set: false, without_gateway: false };
+const ON: Command = Command::SetTwoNode { on: true, fence_delay: None, choices: UNCHOSEN };
 
 impl Log {
     fn change_lease_voters(&mut self, to: &[usize]) {
@@ -103,6 +105,29 @@ fn the_owner_fences_first() {
     assert_eq!(delays(&log), [10, 0]);
 }
 
+#[test]
+fn the_fence_delay_follows_the_slower_power_off_from_level_eight() {
+    use crate::engine::Level;
+    for (level, configured_s, is_delay_set, power_offs_ms, expected_ms) in [
+        (Level::SEVENTH, 10, false, &[13_700, 1000][..], 10_000),
+        (Level::EIGHTH, 10, false, &[], 30_000),
+        (Level::EIGHTH, 10, false, &[1000], 30_000),
+        (Level::EIGHTH, 10, false, &[40_000], 60_000),
+        (Level::EIGHTH, 10, false, &[1000, 2000], 10_000),
+        (Level::EIGHTH, 10, false, &[13_701, 1000], 20_552),
+        (Level::EIGHTH, 10, true, &[], 10_000),
+        (Level::EIGHTH, 3, false, &[], 3000),
+        (Level::EIGHTH, 3, true, &[4000], 6000),
+    ] {
+        let mut log = Log::pair();
+        log.state.level = level;
+        log.state.two_node.fence_delay = Some(Millis::from_secs(configured_s));
+        log.state.two_node.choices.is_delay_set = is_delay_set;
+        log.state.power_off_times.extend(log.nodes.iter().copied().zip(power_offs_ms.iter().copied().map(Millis)));
+        assert_eq!(log.state.fence_delay(), Some(Millis(expected_ms)), "{configured_s} s, {power_offs_ms:?}");
+    }
+}
+
 fn controller(ip: &str, password: &str) -> FenceDevice {
     let options = [("ip".to_owned(), ip.to_owned()), ("password".to_owned(), password.to_owned())].into();
     let agent = "/usr/sbin/fence_ipmilan".to_owned();
@@ -125,7 +150,7 @@ fn a_timed_power_off_counts_until_the_devices_change_or_the_node_is_removed() {
     };
     assert!(outlasts(Command::SetFence { node: node_name(1), device: controller("10.9.0.2", "new") }));
     assert!(outlasts(Command::SetFence { node: node_name(0), device: controller("10.9.0.1", "old") }));
-    assert!(outlasts(Command::SetTwoNode { on: false, fence_delay: None }));
+    assert!(outlasts(Command::SetTwoNode { on: false, fence_delay: None, choices: FencingChoices::default() }));
     assert!(!outlasts(Command::SetFence { node: node_name(1), device: controller("10.9.0.9", "old") }));
     let added = LeveledDevice { level: 1, device: controller("10.9.0.9", "old") };
     assert!(!outlasts(Command::AddFence { node: node_name(1), added }));

@@ -32,8 +32,8 @@ pub(crate) fn until_own_turn(late: Duration, fence_delay: Duration) -> Duration 
 }
 
 /// The shortest fence delay within which a `power_off` ends before the other node's turn. It may begin a third of the delay late.
-pub(crate) fn shortest_delay(power_off: Duration) -> Duration {
-    power_off + power_off / 2
+pub(crate) fn shortest_delay(power_off: Millis) -> Millis {
+    Millis(power_off.0.saturating_add(power_off.0.div_ceil(2)))
 }
 
 #[cfg(test)]
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn a_power_off_that_begins_late_ends_within_its_shortest_delay() {
         for power_off in (4..60).map(Duration::from_secs) {
-            let delay = shortest_delay(power_off);
+            let delay = shortest_delay(power_off.into()).duration();
             let lateness = (0..delay.as_secs()).map(Duration::from_secs);
             let latest = lateness.filter(|late| until_own_turn(*late, delay).is_zero()).max().unwrap();
             assert!(latest + power_off <= delay, "{power_off:?} with {delay:?}");

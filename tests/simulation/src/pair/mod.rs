@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use pkgctl::engine::fence::{FenceAction, FenceDevice};
+use pkgctl::engine::two_node::FencingChoices;
 use pkgctl::engine::{Command, Level, LogIndex, Reply};
 use pkgctl::package::{Millis, PackageName};
 use test_support::Random;
@@ -161,7 +162,8 @@ impl<'a> Pair<'a> {
     async fn set_mode(&self, on: bool, fence_delay: Option<Millis>) -> Result<(), String> {
         // As in the API, the second entry tells the follower that the first is committed.
         for _ in 0..2 {
-            self.submit(Command::SetTwoNode { on, fence_delay }).await?;
+            let choices = FencingChoices { is_delay_set: fence_delay.is_some(), without_gateway: false };
+            self.submit(Command::SetTwoNode { on, fence_delay, choices }).await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::Command;
+use pkgctl::engine::two_node::FencingChoices;
 use pkgctl::package::Millis;
 
 use super::{MEMBERS, operator};
@@ -55,7 +56,11 @@ async fn inject_specific(world: &Arc<World>, until: u64) {
             3 => inject(world, Fault::Cut(at, fault::Direction::Both), until).await,
             _ => {
                 for on in [false, true] {
-                    let command = Command::SetTwoNode { on, fence_delay: Some(Millis(world.draw(0, 3_000))) };
+                    let command = Command::SetTwoNode {
+                        on,
+                        fence_delay: Some(Millis(world.draw(0, 3_000))),
+                        choices: FencingChoices::default(),
+                    };
                     let reply = members::submit(world, command, "operator").await;
                     world.log(format_args!("operator sets two-node mode to {on}: {reply:?}"));
                     sleep(world.pause(0, 2_000_000)).await;

@@ -17,6 +17,11 @@ pub(super) const DEFAULT_DELAY: Millis = Millis::from_secs(10);
 /// Covers noticing the silence, the silence of 5 s, a status query and the power-off.
 const FIRST_TURN_WITHIN: Duration = Duration::from_secs(13);
 
+/// A slow power-off in an earlier episode lengthens it.
+fn fence_delay(machine: &Machine) -> Result<Duration, String> {
+    Ok(state_of(machine).and_then(|state| state.fence_delay()).ok_or("the fence delay is not known")?.duration())
+}
+
 impl<'a> Pair<'a> {
     /// Whether the machine has the head start: it owns more packages, or as many and joined first.
     fn goes_first(&self, machine: &Machine, peer: &Machine) -> Result<bool, String> {
@@ -28,7 +33,7 @@ impl<'a> Pair<'a> {
 
     /// Waits until a node is powered off, which must be the victim.
     async fn fences_in_turn(&self, Setting { victim, survivor, .. }: Setting<'a>) -> Result<(), String> {
-        let wait = if self.goes_first(survivor, victim)? { Duration::ZERO } else { DEFAULT_DELAY.duration() };
+        let wait = if self.goes_first(survivor, victim)? { Duration::ZERO } else { fence_delay(survivor)? };
         let (begun, limit) = (now(), FIRST_TURN_WITHIN + self.world.profile.ttl().duration() + wait);
         wait_for("a power-off", || !victim.has_power() || !survivor.has_power()).await?;
         match Duration::from_nanos(now() - begun) {
@@ -64,7 +69,7 @@ impl<'a> Pair<'a> {
 
     pub(super) async fn slow_hang(&mut self, setting: Setting<'a>) -> Result<(), String> {
         let hang = Fault::Freeze(setting.victim.index, Part::Both);
-        let hang = hang.inject(self.world, 4 * DEFAULT_DELAY.duration(), u64::MAX);
+        let hang = hang.inject(self.world, 4 * fence_delay(setting.survivor)?, u64::MAX);
         super::alongside(self.fences_in_turn(setting), hang).await?;
         self.takes_over(setting).await
     }
