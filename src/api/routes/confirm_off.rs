@@ -1,4 +1,4 @@
-//! Rejects an operator's confirmation that a node is off while that node still accepts connections.
+//! Rejects an operator's confirmation that a node is off while that node still accepts connections, or has power.
 
 use std::net::SocketAddr;
 
@@ -6,6 +6,7 @@ use futures::future::join_all;
 
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
+use crate::engine::fence::call::{CODE_ON, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::standalone::Former;
 use crate::engine::{NodeId, State};
 use crate::package::NodeName;
@@ -14,6 +15,32 @@ use crate::package::NodeName;
 pub(super) async fn check<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
     let found: Vec<_> = backend.read(|state| endpoint(state, node)).into_iter().collect();
     require_off(backend, &found, "run `pkgctl fence confirm` again").await
+}
+
+/// Fails if the node's fence devices report that it is on. Devices that do not answer prove nothing.
+pub(super) async fn check_device<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
+    if !backend.read(|state| state.fence_devices.contains_key(&node)) {
+        return Ok(());
+    }
+    // Without quorum, the state can show members as up that are not, so this node is asked first.
+    let me = backend.local().node;
+    let mut askers = vec![me];
+    backend
+        .read(|state| askers.extend(state.sessions.values().map(|it| it.node).filter(|id| *id != me && *id != node)));
+    for asker in askers {
+        match backend.fence_ask(asker, FenceAsk::Run { node, verb: FenceVerb::Status }).await {
+            FenceSaid::Absent => {}
+            FenceSaid::Ran { code: CODE_ON, .. } => {
+                let name = backend.read(|state| state.name_of(node));
+                return Err(ApiError::conflict(format!(
+                    "{name} is not powered off: its fence device reports that it is on. Nothing was changed; run `pkgctl fence \
+                     off {name}`, or add --force if you have verified that the device is wrong"
+                )));
+            }
+            FenceSaid::Ran { .. } | FenceSaid::Failed { .. } => break,
+        }
+    }
+    Ok(())
 }
 
 /// Fails if any former member still responds.

@@ -7,9 +7,10 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use futures::future::join_all;
 
-use super::body::{Body, By, PathName};
+use super::body::{Body, By, PathName, QueryParams};
 use super::packages::change;
 use super::permits::is_admin;
+use super::switchover::ForceQuery;
 use super::{confirm_off, two_node};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
@@ -203,8 +204,16 @@ pub async fn order<D: Backend>(
 }
 
 /// `POST /v1/fences/N/confirm`: records the operator's confirmation that the node is off.
-pub async fn confirm<D: Backend>(State(backend): State<D>, PathName(given): PathName, by: By) -> Answer<Changed> {
+pub(super) async fn confirm<D: Backend>(
+    State(backend): State<D>,
+    PathName(given): PathName,
+    QueryParams(ForceQuery { force }): QueryParams<ForceQuery>,
+    by: By,
+) -> Answer<Changed> {
     let (node, id) = resolve_node(&backend, &given)?;
+    if !force {
+        confirm_off::check_device(&backend, id).await?;
+    }
     if two_node::voting_peer(&backend) == Some(id) {
         return two_node::take_over(&backend, None, by).await;
     }

@@ -87,7 +87,8 @@ pub enum FenceArgs {
     On(FenceNode),
     /// Confirm manually that a node is off, so that packages waiting for it to be fenced can start
     ///
-    /// A false confirmation can corrupt data. There is no prompt, except after `raft force-standalone`. In two-node
+    /// It is refused if the node responds, or if its fence device reports that it is on. A false confirmation can
+    /// corrupt data. There is no prompt, except after `raft force-standalone`. In two-node
     /// mode, run it on the surviving node, which then takes over.
     Confirm(FenceConfirm),
 }
@@ -159,6 +160,9 @@ pub struct FenceConfirm {
     /// After `raft force-standalone`: confirm that the old cluster has no active members that are unknown to this node
     #[arg(long, conflicts_with = "node")]
     pub unlisted: bool,
+    /// Confirm even if the node's fence device reports that it is on
+    #[arg(long, conflicts_with = "unlisted")]
+    pub force: bool,
     /// Required only after `raft force-standalone`: the name of the node or of the cluster
     #[command(flatten)]
     pub typed: Typed,
@@ -569,11 +573,12 @@ async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
 
 async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), Failed> {
     let node = verb.node.as_ref();
+    let target = |node: &NodeName| Route::ConfirmFence.of(node).query(&format!("force={}", verb.force));
     if let Some(node) = node
         && let Some(peer) = two_node::voting_peer(client, node).await
     {
         let client = &client.settled();
-        let changed = two_node::take_over(client, out, &peer, Route::ConfirmFence.of(node), &empty_body()).await?;
+        let changed = two_node::take_over(client, out, &peer, target(node), &empty_body()).await?;
         two_node::follow_packages(client, out, &peer, changed.index).await?;
         out.value(&changed);
         return Ok(());
@@ -587,7 +592,7 @@ async fn confirm(client: &Client, out: &Out, verb: &FenceConfirm) -> Result<(), 
         out.value(&changed);
         return Ok(());
     };
-    let changed = client.call(Route::ConfirmFence.of(&node), &empty_body()).await;
+    let changed = client.call(target(node), &empty_body()).await;
     let changed: Changed = changed.map_err(standalone::with_standalone_hint)?;
     out.say(&format!("confirmed that {node} is off; {}", standalone::confirmation_effect(client).await));
     out.value(&changed);

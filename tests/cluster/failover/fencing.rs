@@ -155,7 +155,8 @@ fn an_unenforced_package_waits_for_a_real_fence_agent_a_confirmation_or_its_old_
     fenced.waits_for("n1");
     let (code, said) = bench.try_ctl("n5", &["cluster", "remove", "n1"]);
     assert!(code != 0 && said.contains("fence confirm n1"), "{said}");
-    bench.ctl("n5", &["fence", "confirm", "n1"]);
+    expect(bench.try_ctl("n5", &["fence", "confirm", "n1"]), 4, "its fence device reports that it is on");
+    bench.ctl("n5", &["fence", "confirm", "n1", "--force"]);
     fenced.owned_by("n2");
     assert_eq!(fenced.power("n1"), "on", "nothing was done to it");
 
