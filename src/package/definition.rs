@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use super::Kind;
-use super::kind::{Guarantee, Replicated, Steering};
+use super::kind::{Guarantee, Hold, Replicated, Steering};
 use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName, uuid};
 pub use crate::package::compat::in_definition::*;
 
@@ -171,6 +171,24 @@ impl Package {
     /// The first resource that lease expiry does not stop. Only fencing the node is certain to stop it.
     pub fn unenforced(&self) -> Option<&Resource> {
         self.on(On::Owner).find(|resource| self.guarantee(resource) == Guarantee::Nothing)
+    }
+
+    /// Whether the resource is writable storage that neither the lease nor the device protects, and nobody has accepted that.
+    pub(crate) fn needs_confirmed_stop(&self, resource: &Resource) -> bool {
+        let is_writable_storage = match resource.kind.hold() {
+            // A bind mount has the guarantee of its filesystem, which decides.
+            Hold::Mount(mount) => mount.is_writable() && resource.kind.schema().has("unfenced"),
+            Hold::Volumes(_) => true,
+            Hold::Address(_)
+            | Hold::Program(_)
+            | Hold::Verbs(_)
+            | Hold::Unit(_)
+            | Hold::Reservation(_)
+            | Hold::Replica(_) => false,
+        };
+        is_writable_storage
+            && self.guarantee(resource) == Guarantee::Nothing
+            && !resource.kind.fails_over_without_fencing()
     }
 
     /// The resources with this `on` setting. A replicated resource is in both sets.

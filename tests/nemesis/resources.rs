@@ -48,7 +48,8 @@ impl Resources {
         let filesystem = self.disk.as_ref().map(|(disk, mount)| {
             let device = disk.device();
             format!(
-                "[[resource]]\nkind = \"filesystem\"\ndevice = {device:?}\nmount = {mount:?}\ntype = \"ext4\"\nunfenced = true\n"
+                "[[resource]]\nkind = \"filesystem\"\ndevice = {device:?}\nmount = {mount:?}\ntype = \"ext4\"\nunfenced = true\n\
+                 failover_without_fencing = true\n"
             )
         });
         let program = match &self.script {

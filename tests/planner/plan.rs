@@ -276,7 +276,8 @@ impl Scenario {
             }
             ["waits", package, "for", name, "session", session] => {
                 let node = self.id(name);
-                let awaiting = Awaiting { node, session: SessionId(session.parse().unwrap()), since: WallMillis(0) };
+                let awaiting =
+                    Awaiting { node, session: SessionId(session.parse().unwrap()), since: WallMillis(0), limit: None };
                 self.state.awaiting.insert(PackageName::new(*package).unwrap(), awaiting);
             }
             ["fencing", name, "begun", index, "at", ms, rest @ ..] => self.fencing(name, index, ms, rest),

@@ -87,6 +87,7 @@ pub(crate) enum FindingKind {
     Keeper,
     Link,
     Maintenance,
+    ManualFailover,
     ManualTakeover,
     Network,
     NoLeader,
@@ -146,6 +147,7 @@ impl FindingKind {
                 | Self::FailoverOff
                 | Self::InvalidConfiguration
                 | Self::Maintenance
+                | Self::ManualFailover
                 | Self::NoTolerance
                 | Self::Pair
                 | Self::SplitBrain

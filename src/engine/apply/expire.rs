@@ -69,6 +69,10 @@ pub(super) fn record_unowned(step: &mut Step, package: &PackageName, node: NodeI
     };
     let why = match state.packages.get(package).filter(can_follow).and_then(|entry| lack(state, entry)) {
         Some(lack) => format!("{} after the loss of {}: {lack}", Marker::AwaitsBase, state.name_of(node)),
+        // The notification must say what to do, because no device will end the wait.
+        None if state.supports(Feature::ConfirmedTakeovers) && !state.fence_devices.contains_key(&node) => {
+            state.fence_wait(package).map_or_else(|| why.to_owned(), |wait| format!("{why}; {wait}"))
+        }
         None => why.to_owned(),
     };
     step.record(NewEvent::new(EventKind::Unowned, why).package(package).node(step.name(node)));
@@ -103,7 +107,7 @@ fn check_moves(step: &Step, session: SessionId, moves: &[Takeover]) -> Result<Ve
             return Err(Rejected::SessionNotLive { session });
         }
         let node = owner.node;
-        if step.state.must_fence(package, node, session) {
+        if step.state.takeover_wait(package, node, session).is_some() {
             return Err(Rejected::AwaitsFencing { package: package.clone(), node: step.state.name_of(node) });
         }
         super::package::check_maintenance(step, package)?;

@@ -1,9 +1,10 @@
 //! Applies the commands for fence devices and fencing attempts. A package stops waiting for fencing only through one of
-//! these commands, or when the node registers a new session (`session::register`).
+//! these commands, or when the node registers a new session (`session::register`). Only a wait for a stop command has a limit.
 
 use super::step::{NewEvent, Step, clip};
 use crate::engine::event::EventKind;
 use crate::engine::fence::levels::DEVICES_MAX;
+use crate::engine::fence::wait::TakeoverWait;
 use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice, PowerTest};
 use crate::engine::state::Session;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
@@ -213,6 +214,10 @@ pub(super) fn confirm(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
     if !was_covered && step.state.waiting_for(id).is_empty() {
         return Err(Rejected::NobodyWaits { node: node.clone() });
     }
+    // The covered session expires only now, and its packages must not wait for a second confirmation.
+    if was_covered && step.state.supports(Feature::ConfirmedTakeovers) {
+        step.state.fenced.insert(id, step.index);
+    }
     let why = format!("{} has confirmed that {node} is off", step.by);
     step.record(NewEvent::new(EventKind::FenceConfirmed, why.clone()).node(Some(node.clone())));
     end_waits(step, id, SessionId::from(step.index), &why);
@@ -220,13 +225,25 @@ pub(super) fn confirm(step: &mut Step, node: &NodeName) -> Result<Reply, Rejecte
     Ok(Reply::Done)
 }
 
-/// Called when a session expires: those of its packages that require fencing start waiting for it.
+/// Called when a session expires: those of its packages that the lease does not stop begin to wait.
 pub(super) fn await_fencing(step: &mut Step, node: NodeId, session: SessionId, packages: &[PackageName]) {
     for package in packages {
-        if step.state.must_fence(package, node, session) {
-            step.state.awaiting.insert(package.clone(), Awaiting { node, session, since: step.wall });
-        }
+        let limit = match step.state.takeover_wait(package, node, session) {
+            None => continue,
+            Some(TakeoverWait::Fencing | TakeoverWait::Confirmation) => None,
+            Some(TakeoverWait::Stop(limit)) => Some(limit),
+        };
+        step.state.awaiting.insert(package.clone(), Awaiting { node, session, since: step.wall, limit });
     }
+}
+
+/// Ends a wait that has a limit. The old owner still owes the stop.
+pub(super) fn end_stop_wait(step: &mut Step, package: &PackageName, session: SessionId) -> Reply {
+    let awaiting = step.state.awaiting.get(package).filter(|awaiting| awaiting.session == session);
+    let Some(&Awaiting { node, limit: Some(limit), .. }) = awaiting else { return Reply::Already };
+    let why = format!("{} has had {limit} to stop the service", step.state.name_of(node));
+    unblock(step, node, vec![package.clone()], &why);
+    Reply::Done
 }
 
 /// Unblocks the packages that wait for the node's sessions older than `before`, which are known to have stopped.
@@ -234,6 +251,10 @@ pub(super) fn end_waits(step: &mut Step, node: NodeId, before: SessionId, why: &
     let over = |awaiting: &Awaiting| awaiting.node == node && awaiting.session < before;
     let ended: Vec<PackageName> =
         step.state.awaiting.iter().filter(|(_, awaiting)| over(awaiting)).map(|(package, _)| package.clone()).collect();
+    unblock(step, node, ended, why);
+}
+
+fn unblock(step: &mut Step, node: NodeId, ended: Vec<PackageName>, why: &str) {
     if ended.is_empty() {
         return;
     }

@@ -191,6 +191,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportStop { package, node, owed } => owed_stop::report(step, package, *node, owed.as_ref()),
         Command::ReportProbes { node, results } => readiness::report_probes(step, *node, results),
         Command::ReportHooks { package, result } => hooks::report(step, package, result),
+        Command::EndStopWait { package, session } => Ok(fence::end_stop_wait(step, package, *session)),
         Command::ReportPowerOff { node, took } => fence::report_power_off(step, *node, *took),
         Command::ReportPowerTest { node, test } => fence::report_power_test(step, *node, test),
         Command::ReportPeers { node, report } => node::report_peers(step, *node, report),

@@ -480,6 +480,8 @@ pub enum Command {
         /// The leader's current findings.
         problems: crate::engine::outage::ServiceProblems,
     },
+    /// The time that the owner with this expired session had to stop the package is over.
+    EndStopWait { package: PackageName, session: SessionId },
     /// Turns two-node mode on or off.
     SetTwoNode {
         on: bool,

@@ -237,6 +237,8 @@ features! {
     OpenMaintenance = EIGHTH,
     /// A pair's fence delay follows from the timed power-offs.
     MeasuredFenceDelay = EIGHTH,
+    /// Without a fence device, a takeover waits for the old owner's stop of unprotected storage, and of services without a process.
+    ConfirmedTakeovers = EIGHTH,
 }
 
 impl State {
@@ -298,6 +300,9 @@ fn resource_level(resource: &Resource) -> Level {
 fn options_level(resource: &Resource) -> Level {
     if matches!(resource.kind.hold().replicated(), Some(Replicated::Redis(redis)) if redis.cache) {
         return Feature::CompleteCopies.level();
+    }
+    if resource.kind.fails_over_without_fencing() {
+        return Feature::ConfirmedTakeovers.level();
     }
     if !resource.kind.compared_files().is_empty() {
         return Feature::FileInventories.level();
@@ -372,6 +377,7 @@ impl Command {
         match self {
             Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
             Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
+            Command::EndStopWait { .. } => Level::EIGHTH,
             Command::ReportRestarts { .. } => Level::SEVENTH,
             Command::ReportLinks { .. } => Level::SEVENTH,
             Command::ChangeReplication { change: Change::ForcedStop { .. } | Change::AdoptStandby { .. }, .. } => {
@@ -500,7 +506,11 @@ mod tests {
                 "RecoveryRecords ForcedCopyStops FileInventories StandbyAdoption ConfigurationFiles LinkChanges \
                  PowerOffTimes PairQueries",
             ),
-            (8, "ClientAccess CompleteCopies FixedDatabaseLocation"),
+            (
+                8,
+                "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance MeasuredFenceDelay \
+                 ConfirmedTakeovers",
+            ),
         ];
         let mut pinned = 0;
         for (number, names) in expected {

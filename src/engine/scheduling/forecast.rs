@@ -209,7 +209,7 @@ impl Simulation {
 
     /// Applies one round of the planner's decisions. Returns whether any took effect.
     fn lead(&mut self) -> bool {
-        let mut any = false;
+        let mut any = self.skip_stop_waits();
         let plan = planner::plan(&self.state, &self.seen);
         self.notes = plan.notes;
         for decision in plan.decisions {
@@ -238,6 +238,19 @@ impl Simulation {
                 | Step::AskReach { .. }
                 | Step::Confirm { .. } => false,
             };
+        }
+        any
+    }
+
+    /// Ends the waits that end by themselves. Returns whether there were any.
+    fn skip_stop_waits(&mut self) -> bool {
+        let limited = self.state.awaiting.iter().filter(|(_, awaiting)| awaiting.limit.is_some());
+        let ends: Vec<Command> = limited
+            .map(|(package, awaiting)| Command::EndStopWait { package: package.clone(), session: awaiting.session })
+            .collect();
+        let mut any = false;
+        for end in ends {
+            any |= self.apply(end).is_ok();
         }
         any
     }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::lun::{PATH_MAX_BYTES, device, plain_path};
+use super::options::FAILOVER_WITHOUT_FENCING;
 use super::schema::{UNFENCED, given, unfenced};
 use super::{FORCE_UNMOUNT, Field, Guarantee, Hold, Kind, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
@@ -45,6 +46,7 @@ pub static SCHEMA: Schema = Schema {
         )
         .live(),
         UNFENCED,
+        FAILOVER_WITHOUT_FENCING,
         FORCE_UNMOUNT,
     ],
     has_processes: false,

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::options::FAILOVER_WITHOUT_FENCING;
 use super::schema::given;
 use super::{FORCE_UNMOUNT, Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
 use crate::package::file::{At, Diagnostics, Keys};
@@ -26,6 +27,7 @@ pub(super) static SCHEMA: Schema = Schema {
             "required unless it is read-only: accept that a former owner's writes can reach the server",
         )
         .live(),
+        FAILOVER_WITHOUT_FENCING,
         FORCE_UNMOUNT,
     ],
     has_processes: false,
@@ -75,6 +77,10 @@ impl FilesystemResource {
 
     pub(crate) fn is_nfs(&self) -> bool {
         NFS.contains(&self.filesystem.as_str())
+    }
+
+    pub(in crate::package) fn is_writable(&self) -> bool {
+        !is_read_only(&self.options)
     }
 
     /// The host and TCP port of a network mount's server.

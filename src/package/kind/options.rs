@@ -33,6 +33,13 @@ pub(super) const COMPARE_FILES: Field = Field::new(
     "files and directories that `doctor` [compares between the nodes](readiness.md#file-comparison)",
 )
 .live();
+pub(super) const FAILOVER_WITHOUT_FENCING: Field = Field::new(
+    "failover_without_fencing",
+    "true or false",
+    "`false`",
+    "fail over [without waiting](fencing.md#without-a-fence-device) for an owner that has no fence device, at the risk of two writers",
+)
+.live();
 
 const DESTINATIONS_MAX: usize = 64;
 const COMPARED_PATHS_MAX: usize = 32;
@@ -47,6 +54,8 @@ pub(crate) struct Options {
     pub harmless: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub compare_files: Vec<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failover_without_fencing: bool,
 }
 
 /// The settings of another kind, with options that they have no field for.
@@ -61,6 +70,7 @@ impl Kind {
     pub(super) fn with_options(self, mut options: Options) -> Self {
         // JSON reaches this function without the checks of the parser.
         options.harmless &= self.hooks().is_some();
+        options.failover_without_fencing &= self.schema().has(FAILOVER_WITHOUT_FENCING.key);
         if !self.schema().has(SOURCE_FOR.key) {
             options.source_for.clear();
         }
@@ -88,6 +98,11 @@ impl Kind {
         self.options().map_or(&[], |options| &options.compare_files)
     }
 
+    /// Whether the operator accepts that a former owner may still write to this storage.
+    pub(crate) fn fails_over_without_fencing(&self) -> bool {
+        self.options().is_some_and(|options| options.failover_without_fencing)
+    }
+
     pub(super) fn without_options(&self) -> &Self {
         if let Self::WithOptions(it) = self { &it.inner } else { self }
     }
@@ -99,12 +114,13 @@ impl Kind {
 
 impl Spec for WithOptions {
     fn values(&self) -> Vec<(&'static str, Value)> {
-        let Options { source_for, harmless, compare_files } = &self.options;
+        let Options { source_for, harmless, compare_files, failover_without_fencing } = &self.options;
         let mut values = self.inner.spec().values();
         if !source_for.is_empty() {
             values.push((SOURCE_FOR.key, source_for.iter().map(IpNet::to_string).collect::<Vec<_>>().into()));
         }
         values.extend(harmless.then(|| (HARMLESS.key, true.into())));
+        values.extend(failover_without_fencing.then(|| (FAILOVER_WITHOUT_FENCING.key, true.into())));
         if !compare_files.is_empty() {
             values.push((COMPARE_FILES.key, compare_files.clone().into()));
         }
@@ -151,6 +167,8 @@ pub(super) fn read(schema: &Schema, keys: &Keys<'_>, address: Option<IpAddr>, re
         source_for: if schema.has(SOURCE_FOR.key) { destinations(keys, address, report) } else { Vec::new() },
         harmless: schema.has(HARMLESS.key) && keys.truth(HARMLESS.key, false, report),
         compare_files: if schema.has(COMPARE_FILES.key) { compared_paths(keys, report) } else { Vec::new() },
+        failover_without_fencing: schema.has(FAILOVER_WITHOUT_FENCING.key)
+            && keys.truth(FAILOVER_WITHOUT_FENCING.key, false, report),
     }
 }
 

@@ -63,7 +63,7 @@ pub(super) const UNFENCED: Field = Field::new(
     "unfenced",
     "true or false",
     "`false`",
-    "allow storage outside this package's `lun` and `drbd` resources, at the risk of two nodes writing simultaneously",
+    "allow storage outside this package's `lun` and `drbd` resources; a failover then waits for fencing or a confirmation",
 )
 .live();
 

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::options::FAILOVER_WITHOUT_FENCING;
 use super::schema::{UNFENCED, given, unfenced};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
@@ -19,6 +20,7 @@ pub static SCHEMA: Schema = Schema {
     fields: &[
         Field::new("group", "volume group name", "required", "as `vgs` shows it; its volumes are `/dev/GROUP/VOLUME`"),
         UNFENCED,
+        FAILOVER_WITHOUT_FENCING,
     ],
     has_processes: false,
     asks_itself: false,

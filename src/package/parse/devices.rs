@@ -12,7 +12,7 @@ use crate::package::kind::volume_group::has_volume;
 use crate::package::uuid;
 
 const FENCE_IT: &str = "add a [[resource]] with kind = \"lun\" for the whole device above this resource. If the storage does not \
-     support reservations and you accept the risk of two nodes writing simultaneously, write unfenced = true";
+     support reservations, write unfenced = true, so that a failover waits for fencing";
 const PROMOTE_IT: &str =
     "add a [[resource]] with kind = \"drbd\" and the same 'device' (/dev/drbdN) above this resource";
 

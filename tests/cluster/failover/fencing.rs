@@ -271,3 +271,48 @@ fn a_device_that_calls_the_running_owner_off_does_not_count_until_it_tests_corre
     expect(ctl("fence confirm n1"), 0, "confirmed");
     bench.until("n2 takes over", || pid(&bench, "n2", "1001").is_some());
 }
+
+#[lab]
+fn unprotected_storage_waits_for_an_owner_without_a_fence_device_unless_the_risk_is_accepted() {
+    let Some(bench) = Bench::founded_with(&OWNERS, "vm", |place| logging(place, "unowned")) else { return };
+    let disk = match SharedDisk::make(&bench.lab.scratch().join("image")) {
+        Ok(disk) => disk,
+        Err(why) => return test_support::skip!("it needs root, mkfs.ext4 and a loop device: {why}"),
+    };
+    for node in &OWNERS[1..] {
+        bench.join(node);
+    }
+    let ctl = |line: &str| bench.try_ctl("n3", &line.split(' ').collect::<Vec<_>>());
+    let until_printed = |line: &str, text: &str| bench.until_observed(text, || ctl(line).1, |it| it.contains(text));
+    let definition = |keys: &str| {
+        format!(
+            "name = 'testpkg1'\nnodes = ['n1', 'n2']\n[[resource]]\nkind = 'filesystem'\ndevice = {:?}\nmount = {:?}\n\
+             type = 'ext4'\nunfenced = true\n{keys}{}",
+            disk.device(),
+            bench.lab.scratch().join("mnt"),
+            program("web", &["/bin/sleep", "1001"])
+        )
+    };
+    bench.run_definition(&definition(""));
+    until_printed("status --check", "would wait for an operator");
+    expect(ctl("doctor"), 1, "no fence device for n1, n2");
+
+    bench.wait_for_all_nodes();
+    bench.lab.power_off("n1").unwrap();
+    until_printed("status testpkg1", "because it has no fence device");
+    until_notified(&bench, "pkgctl fence confirm n1");
+    assert_eq!(pid(&bench, "n2", "1001"), None);
+    expect(ctl("fence confirm n1"), 0, "confirmed");
+    bench.until("n2 takes over", || pid(&bench, "n2", "1001").is_some());
+
+    bench.lab.power_on("n1").unwrap();
+    bench.wait_for_all_nodes();
+    let file = bench.lab.scratch().join("accepted.toml");
+    std::fs::write(&file, definition("failover_without_fencing = true\n")).unwrap();
+    let running = pid(&bench, "n2", "1001");
+    expect(ctl(&format!("init testpkg1 --update -f {}", file.display())), 0, "");
+    assert_eq!(pid(&bench, "n2", "1001"), running);
+    assert!(!ctl("status").1.contains("would wait for an operator"));
+    bench.lab.power_off("n2").unwrap();
+    bench.until("n1 takes over", || pid(&bench, "n1", "1001").is_some());
+}

@@ -23,13 +23,15 @@ fn a_former_owner_retries_its_stop_until_it_succeeds_or_is_cleared() {
     let ctl = |line: &str| bench.try_ctl("n3", &line.split(' ').collect::<Vec<_>>());
     let is_active = |node: &str| fs::exists(format!("{control}.{node}")).unwrap();
     let until_status = |text: &str| bench.until(text, || ctl("status").1.contains(text));
-    start(&bench, "testpkg1", &format!("[[resource]]\nkind = 'script'\nscript = {control:?}\n"));
+    start(&bench, "testpkg1", &format!("[[resource]]\nkind = 'script'\nscript = {control:?}\nstop_timeout = '10s'\n"));
     until_status("has no process");
     bench.wait_for_all_nodes();
 
     fs::write(&broken, "").unwrap();
     bench.lab.cut("n1", Direction::Both).unwrap();
     bench.until("n2 has taken over", || is_active("n2"));
+    let events = bench.package()["events"].to_string();
+    assert!(events.contains("n1 has had 10s to stop the service"), "{events}");
     until_status("n1 may still run the service: it has not confirmed");
     bench.lab.heal("n1").unwrap();
     until_status("n1 may still run the service: the stop failed");

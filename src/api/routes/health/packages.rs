@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use itertools::Itertools;
+
 use super::names;
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind, Subject};
-use crate::engine::NodeId;
 use crate::engine::containment::HazardClass;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::notice::Severity;
@@ -18,6 +19,7 @@ use crate::engine::replication::{Group, ReplicaView, replicas};
 use crate::engine::state::{Desired, Ownership, PackageEntry, State};
 use crate::engine::tolerance::Tolerance;
 use crate::engine::view::unserved;
+use crate::engine::{Feature, NodeId};
 use crate::package::PackageName;
 
 /// Maximum number of packages that a warning lists by name.
@@ -45,6 +47,7 @@ pub(super) fn add(state: &State, local: &Local, survives: usize, all: &mut Vec<F
     all.extend(unready(state));
     all.extend(copy_warnings(state));
     all.extend(fence_failures(state));
+    all.extend(state.packages.values().filter_map(|entry| manual_failover(state, entry)));
     if let Some((first, warning)) = unreachable_packages(state)
         && let Some(finding) = of_state(all, first)
     {
@@ -54,6 +57,34 @@ pub(super) fn add(state: &State, local: &Local, survives: usize, all: &mut Vec<F
     all.extend(if survives > 0 { without_standby(state, local) } else { None });
     add_outages(state, local, all);
     add_unfit_copies(state, all);
+}
+
+/// A package whose failover would wait for an operator. Every takeover in a pair needs fencing or a confirmation anyway.
+fn manual_failover(state: &State, entry: &PackageEntry) -> Option<Finding> {
+    let package = &entry.definition;
+    let may_fail_over = entry.desired == Desired::Running && package.nodes.len() > 1;
+    if !may_fail_over || state.two_node.on || !state.supports(Feature::ConfirmedTakeovers) {
+        return None;
+    }
+    let storage = state.unprotected_storage(entry)?;
+    let members = package.nodes.iter().filter_map(|name| state.node_named(name));
+    let lacking: Vec<NodeId> = members.filter(|node| !state.fence_devices.contains_key(node)).collect();
+    if lacking.is_empty() {
+        return None;
+    }
+    let cause = format!(
+        "a failover of '{}' would wait for an operator: lease expiry does not protect {}, and there is no fence device for {}",
+        package.name,
+        storage.label(),
+        lacking.iter().map(|node| state.name_of(*node)).join(", ")
+    );
+    let remedy = "add fence devices with `pkgctl fence set`; see docs/guides/fencing.md";
+    Some(
+        Finding::new(FindingKind::ManualFailover, cause)
+            .remedy(remedy)
+            .packages([&package.name])
+            .members(state, lacking),
+    )
 }
 
 /// A copy that cannot take over is a problem for `doctor` at once. It is a warning only once it counts as degraded.

@@ -101,6 +101,7 @@ fn classify(finding: &Finding) -> (&'static str, Grouping) {
         FindingKind::Stranded | FindingKind::FailedStandby => ("standby", Grouping::All),
         FindingKind::StopOwed => ("stop", Grouping::None),
         FindingKind::Untried | FindingKind::Unmovable | FindingKind::Unvalidated => ("unverified", Grouping::All),
+        FindingKind::ManualFailover => ("guarantee", Grouping::None),
         FindingKind::Version => ("version", Grouping::None),
         FindingKind::Degraded | FindingKind::Restarted => ("status", Grouping::All),
         FindingKind::Agent

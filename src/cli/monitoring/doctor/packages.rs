@@ -152,6 +152,13 @@ fn copy_warnings(copy: &ReplicaView) -> Vec<Finding> {
 
 /// Resources that lease expiry does not stop, on nodes that cannot be fenced.
 fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
+    // The agent reports a failover that would wait. It starts nothing while the old owner may be active.
+    let waits = |finding: &Finding| {
+        finding.kind == FindingKind::ManualFailover && finding.subject.packages.contains(&view.name)
+    };
+    if survey.findings.iter().any(waits) {
+        return None;
+    }
     let weak =
         view.resources.iter().filter(|one| one.resource.on.is_owner() && one.guarantee == Guarantee::Nothing.word());
     let has_hooks = weak.clone().any(|one| one.resource.kind.hooks().is_some());

@@ -289,7 +289,7 @@ fn a_remote_user_keeps_its_grant_until_a_new_one_is_given() {
     let name = ClientName::new("noc").unwrap();
     let mut admit = |grant: Option<Grant>| log.say(Command::AdmitOperator { name: name.clone(), grant });
     let viewer = Grant { role: Role::Viewer, ..Grant::default() };
-    let of_p1 = Grant { role: Role::Operator, packages: [p1()].into() };
+    let of_p1 = Grant { role: Role::Operator, packages: [p1()].into(), no_packages: false };
     assert_eq!(admit(Some(viewer.clone())), Reply::Done);
     assert_eq!(admit(None), Reply::Already, "a second certificate gives no more");
     assert_eq!(admit(Some(viewer)), Reply::Already);

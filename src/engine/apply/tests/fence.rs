@@ -21,7 +21,7 @@ fn waiting() -> (Log, SessionId) {
     log.assign(0);
     let expiry = log.expire(0, &[1, 2], vec![]);
     assert_eq!(log.say(expiry), Reply::Done);
-    let awaiting = Awaiting { node: log.nodes[0], session, since: WallMillis(0) };
+    let awaiting = Awaiting { node: log.nodes[0], session, since: WallMillis(0), limit: None };
     log.state.awaiting.insert(p1(), awaiting);
     (log, session)
 }
@@ -220,7 +220,7 @@ fn success_proves_nothing_of_a_session_that_began_after_the_attempt() {
     log.say(begin(&log));
     let done = end(&log, fenced(&log));
     let node = log.nodes[0];
-    let later = Awaiting { node, session: SessionId(log.next().0 + 1), since: WallMillis(0) };
+    let later = Awaiting { node, session: SessionId(log.next().0 + 1), since: WallMillis(0), limit: None };
     log.state.awaiting.insert(p1(), later);
     assert_eq!(log.say(done), Reply::Done);
     assert!(log.state.awaiting.contains_key(&p1()));
@@ -344,4 +344,55 @@ fn added_devices_are_ordered_by_level_and_outlive_a_change_of_the_first() {
     assert_eq!(stored, [(1, "hunter2"), (1, "new"), (2, "x")]);
     log.say(Command::DeleteFence { node: node_name(0) });
     assert_eq!(log.state.fence_topology(log.nodes[0]), []);
+}
+
+#[test]
+fn without_a_device_the_resources_decide_the_wait_from_level_eight() {
+    use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
+    use crate::engine::fence::wait::TakeoverWait::{Confirmation, Stop};
+    const FILESYSTEM: &str = "kind = 'filesystem'\ndevice = '/dev/sdz'\nmount = '/srv/z'\ntype = 'xfs'\n";
+    const NFS: &str = "kind = 'network_mount'\nsource = 'nas:/z'\nmount = '/srv/z'\ntype = 'nfs4'\n";
+    const SCRIPT: &str = "kind = 'script'\nname = 'service'\nstop_timeout = '7s'\n";
+    const HOOK: &str = "hooks = [{ when = ['owner'], command = ['/x'] }]";
+    for (resource, has_no_process, expected) in [
+        (format!("{FILESYSTEM}unfenced = true"), false, Some(Confirmation)),
+        (format!("{FILESYSTEM}unfenced = true\nfailover_without_fencing = true"), false, None),
+        (format!("{FILESYSTEM}unfenced = true\noptions = ['ro']"), false, None),
+        (format!("kind = 'lun'\ndevice = '/dev/sdz'\n[[resource]]\n{FILESYSTEM}"), false, None),
+        (format!("{NFS}unfenced = true"), false, Some(Confirmation)),
+        (format!("{NFS}options = ['ro']"), false, None),
+        ("kind = 'volume_group'\ngroup = 'vg1'\nunfenced = true".to_owned(), false, Some(Confirmation)),
+        (format!("{SCRIPT}script = '/x'"), false, None),
+        (format!("{SCRIPT}script = '/x'"), true, Some(Stop(Millis::from_secs(7)))),
+        (format!("{SCRIPT}script = '/x'\nunfenced = true"), true, None),
+        (format!("{SCRIPT}{HOOK}\nharmless = true"), true, None),
+    ] {
+        let mut log = Log::three();
+        log.say(Command::RaiseLevel { to: Level::PROGRAM });
+        let text = format!("name = 'p1'\nnodes = ['{}', '{}']\n[[resource]]\n{resource}", node_name(0), node_name(1));
+        let definition = crate::package::parse("p1", &text).unwrap();
+        let replaces = Some(log.state.packages[&p1()].revision);
+        assert_matches!(log.say(Command::DefinePackage { definition, replaces }), Reply::Revision(_));
+        log.run();
+        let token = log.assign(0);
+        let node = log.nodes[0];
+        let session = log.sessions[0];
+        if has_no_process {
+            let resource = ResourceName::new("service").unwrap();
+            let hazard = Hazard { class: HazardClass::Uncontained, resource, message: String::new() };
+            let report = ContainmentReport { hazards: [hazard].into(), ..ContainmentReport::default() };
+            log.say(Command::ReportContainment { package: p1(), node, report });
+        }
+        assert_eq!(log.state.takeover_wait(&p1(), node, session), expected, "{resource}");
+        let older = State { level: Level::SEVENTH, ..log.state.clone() };
+        assert_eq!(older.takeover_wait(&p1(), node, session), None);
+        if expected.is_none() {
+            continue;
+        }
+        let moving = log.expire(0, &[1, 2], vec![log.takeover(token, 1)]);
+        assert_matches!(log.refused(moving), Rejected::AwaitsFencing { .. });
+        log.say(log.expire(0, &[1, 2], vec![]));
+        log.say(Command::EndStopWait { package: p1(), session });
+        assert_eq!(log.state.awaiting.contains_key(&p1()), expected == Some(Confirmation), "{resource}");
+    }
 }

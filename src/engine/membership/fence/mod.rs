@@ -1,7 +1,7 @@
 //! External fencing: powering off a node whose resources may outlive its lease.
 //!
-//! A package waits for fencing only if it has such a resource and its old owner has a fence device. This module holds
-//! the state and validation, and performs no I/O.
+//! A package waits for fencing only if it has such a resource and its old owner has a fence device. `wait` has the waits without
+//! a device. This module holds the state and validation, and performs no I/O.
 
 pub mod call;
 pub(crate) mod distrust;
@@ -9,6 +9,7 @@ pub(crate) mod levels;
 pub mod metadata;
 pub mod secret;
 pub(crate) mod turns;
+pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,7 +20,7 @@ pub use self::distrust::PowerTest;
 pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
 use crate::engine::backoff::Backoff;
-use crate::engine::{LogIndex, NodeId, SessionId, State, WallMillis};
+use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::maps::CollectMap;
 use crate::package::{Millis, NodeName, PackageName};
 
@@ -143,7 +144,7 @@ impl fmt::Debug for FenceDevice {
     }
 }
 
-/// A package that has lost its owner and waits until that node is fenced.
+/// A package that has lost its owner, and waits until that node is fenced or has stopped it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaiting {
     /// The node that may still run the package.
@@ -151,6 +152,9 @@ pub struct Awaiting {
     /// The expired session. Any proof that its resources have stopped ends the wait.
     pub session: SessionId,
     pub since: WallMillis,
+    /// The wait also ends after this time. It needs level 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Millis>,
 }
 
 /// The progress of fencing one node.
@@ -248,6 +252,15 @@ impl State {
     pub fn fence_wait(&self, package: &PackageName) -> Option<String> {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);
+        let confirm = format!("if you have verified that {node} is off, run `pkgctl fence confirm {node}`");
+        if let Some(limit) = awaiting.limit {
+            return Some(format!("waiting up to {limit} for {node} to stop the service; {confirm}"));
+        }
+        if self.supports(Feature::ConfirmedTakeovers) && !self.fence_devices.contains_key(&awaiting.node) {
+            return Some(format!(
+                "waiting until {node} confirms its stop, because it has no fence device; bring it back or, {confirm}"
+            ));
+        }
         let progress = match self.fencing.get(&awaiting.node) {
             _ if !self.fence_devices.contains_key(&awaiting.node) => "its fence device was deleted".to_owned(),
             Some(fencing) if fencing.under_way => "in progress".to_owned(),
@@ -257,10 +270,7 @@ impl State {
             Some(Fencing { failures, failure: Some(why), .. }) => format!("attempt {failures} failed: {why}"),
             Some(_) | None => "about to start".to_owned(),
         };
-        Some(format!(
-            "waiting until {node} is fenced ({progress}); if you have verified that {node} is off, run `pkgctl fence \
-             confirm {node}`"
-        ))
+        Some(format!("waiting until {node} is fenced ({progress}); {confirm}"))
     }
 }
 
@@ -323,7 +333,7 @@ mod tests {
     fn a_node_is_being_fenced_only_until_an_attempt_fails() {
         let mut state = State::default();
         let node = NodeId(3);
-        let awaiting = Awaiting { node, session: SessionId(4), since: WallMillis(0) };
+        let awaiting = Awaiting { node, session: SessionId(4), since: WallMillis(0), limit: None };
         state.awaiting.insert(PackageName::new("web").unwrap(), awaiting);
         assert_eq!(state.being_fenced(), None, "without a device, only an operator can end the wait");
         state.fence_devices.insert(node, device(&[]));

@@ -172,6 +172,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Command::UndrainNode { node } => write!(f, "undrain {node}"),
         Command::EndMaintenance { scope } => write!(f, "end maintenance of {scope}"),
         Command::WarnOfMaintenance { scope } => write!(f, "warn of the long maintenance of {scope}"),
+        Command::EndStopWait { package, .. } => write!(f, "end the wait for the stop of {package}"),
         Command::SayEnding { session, ends: false, .. } => write!(f, "cancel the shutdown of session {session}"),
         Command::RaiseLevel { to } => write!(f, "raise the cluster's level to {to}"),
         Command::UseKey { id } => write!(f, "use datagram key {id}"),

@@ -60,8 +60,8 @@ fn take_over<'s>(
     let state = draft.state;
     let name = &entry.definition.name;
     draft.occupancy.take(name);
-    // It waits until its node is fenced.
-    if state.must_fence(name, owner.node, owner.session) {
+    // It waits until its node is fenced, or has stopped it.
+    if state.takeover_wait(name, owner.node, owner.session).is_some() {
         return None;
     }
     // It waits until its dependencies run again.

@@ -126,6 +126,7 @@ pub fn plan(state: &State, seen: &Observations) -> Plan {
         timeouts::clear_old_failures(state, seen, &mut plan);
         timeouts::cancel_stale_shutdowns(state, seen, &mut plan);
         timeouts::end_directives(state, seen, &mut plan);
+        timeouts::end_stop_waits(state, seen, &mut plan);
         drain::drain(&mut draft, &mut plan);
         companions::rescue(&mut draft, &mut plan);
         assignment::assign_unowned(&mut draft, &mut plan);

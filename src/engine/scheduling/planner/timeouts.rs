@@ -1,4 +1,4 @@
-//! Ends what lasts only for a time: failures, shutdown announcements, maintenance and drains.
+//! Ends what lasts only for a time: failures, shutdown announcements, maintenance, drains and waits for a stop.
 
 use super::{FAILURE_LASTS, Observations, Plan};
 use crate::engine::maintenance::LONG_AFTER;
@@ -53,6 +53,18 @@ pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan
         {
             let why = format!("the drain period set by {} has expired", directive.by);
             plan.propose(Command::UndrainNode { node: member.name.clone() }, why);
+        }
+    }
+}
+
+/// Lets the packages start whose former owners have had their time to stop them.
+pub(super) fn end_stop_waits(state: &State, seen: &Observations, plan: &mut Plan) {
+    for (package, awaiting) in &state.awaiting {
+        if let Some(limit) = awaiting.limit
+            && is_over(limit, awaiting.since, seen.wall)
+        {
+            let command = Command::EndStopWait { package: package.clone(), session: awaiting.session };
+            plan.propose(command, format!("{limit} have passed since the lease expired"));
         }
     }
 }
