@@ -14,6 +14,7 @@
 //! - `start`: starts and stops the server. `stop_note`, `note`: what outlasts a stop.
 //! - `takeover`: stops a server that pkgctl did not start. `other_servers`: what the inspector sees of a server.
 //! - `append_only`: the files that a start loads. `protection`: gaps in the data. `kept`: files that would be overwritten.
+//! - `holes`: the repair of an append-only file after a full disk.
 //! - `lineage`, `snapshot`: what a seed compares. `save`: what precedes a halt.
 //! - `handover`: the demotion. `health`: the check of each pass.
 //! - `config`, `requirements`: the configuration file, and what it must satisfy.
@@ -24,6 +25,7 @@ mod config;
 mod connection;
 mod handover;
 mod health;
+mod holes;
 mod kept;
 mod lineage;
 mod note;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::{MetadataExt, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -16,7 +16,7 @@ use super::protection::{Protection, Repair};
 use super::reading::{AppendOnlyFile, Reading};
 use super::stop_note::StopNote;
 use super::takeover::{self, Port};
-use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, Server, requirements};
+use super::{COMMAND_WITHIN, NO_PRIMARY, Phase, Redis, Server, holes, requirements};
 use crate::engine::BootTime;
 use crate::engine::replication::{Binding, Holdings, Orders};
 use crate::host::clock::boot_now;
@@ -114,6 +114,11 @@ impl Redis {
         let server = self.server()?;
         if server.process.has_exited() {
             let output = server.process.last_output().await;
+            let directory = server.config.append_only_directory();
+            if directory.exists() && remove_holes(directory).await? {
+                self.server = None;
+                return Ok(Duration::ZERO);
+            }
             self.distrust_append_only_files(orders)?;
             bail!("Redis exited during its start: {output}");
         }
@@ -209,6 +214,16 @@ impl Redis {
         };
         Some(StopNote { id: self.id, keys: reading.keys, is_append_only_file_current, end: self.stream_end(&reading) })
     }
+}
+
+/// Returns whether the append-only files had holes.
+async fn remove_holes(directory: PathBuf) -> Result<bool> {
+    let removed = tokio::task::spawn_blocking(move || holes::remove(&directory)).await?;
+    let had_holes = removed.context("Redis exited during its start, and its append-only files cannot be repaired")?;
+    if had_holes {
+        log("removed the holes that a full disk had left in the append-only file");
+    }
+    Ok(had_holes)
 }
 
 /// This node's addresses, without those that can move to another node. Kernels before 5.18 do not mark them.

@@ -59,6 +59,7 @@ struct Judge<'c> {
     samples: Vec<(Moment, u64)>,
     /// The writes that must not be lost.
     protected: BTreeSet<u64>,
+    is_disk_full: bool,
     seeds: u32,
 }
 
@@ -133,7 +134,10 @@ impl Judge<'_> {
                 self.filter_replication(node, "quota over 2000 bytes drop");
                 self.crash(node);
             }
-            Fault::FillDisk(node) => self.on(node, &format!("cat /dev/zero >>{DATA}/filler")),
+            Fault::FillDisk(node) => {
+                self.on(node, &format!("cat /dev/zero >>{DATA}/filler"));
+                self.is_disk_full = true;
+            }
         }
     }
 
@@ -145,7 +149,11 @@ impl Judge<'_> {
             self.samples.push((Moment::now(), self.cache.writer.latest()));
             test_support::pause(POLL);
         }
-        let old_enough = self.samples.iter().rfind(|(at, _)| Moment::now().since(*at) >= MAY_BE_LOST);
+        // Redis acknowledges the write that it first fails to append, and only then refuses others. That write is in no file.
+        let latest = self.cache.writer.latest();
+        let is_in_a_file = |key: u64| !self.is_disk_full || key < latest;
+        let old_enough =
+            self.samples.iter().rfind(|(at, key)| Moment::now().since(*at) >= MAY_BE_LOST && is_in_a_file(*key));
         if let Some(((_, first), (_, last))) = self.samples.first().zip(old_enough) {
             self.protected.extend(self.cache.writer.acknowledged().range(first..=last).skip(1));
         }
@@ -161,6 +169,7 @@ impl Judge<'_> {
             self.on(node, &format!("nft delete table inet test; rm -f {DATA}/filler"));
             let _ = self.cache.client.query::<()>(self.cache.bench.lab.address(node), "BGSAVE SCHEDULE");
         }
+        self.is_disk_full = false;
         // The session of a node that has just rebooted can still be its earlier one.
         self.cache.bench.until("the package is told to run", || self.cache.ctl("run testpkg1 --no-wait").0 == 0);
         if self.needs_operator() {
@@ -197,7 +206,14 @@ fn no_old_write_is_lost(servers: [&'static str; 2]) {
     let faults = number("PKGCTL_SOAK_FAULTS").unwrap_or(50);
     let seed = number("PKGCTL_SOAK_SEED").unwrap_or(Moment::now().0);
     let mut random = Random::new(seed);
-    let mut judge = Judge { cache, off: BTreeSet::new(), samples: Vec::new(), protected: BTreeSet::new(), seeds: 0 };
+    let mut judge = Judge {
+        cache,
+        off: BTreeSet::new(),
+        samples: Vec::new(),
+        protected: BTreeSet::new(),
+        is_disk_full: false,
+        seeds: 0,
+    };
     let mut lost = 0;
     judge.pause(MAY_BE_LOST + Duration::from_secs(2));
     for done in 1..=faults {

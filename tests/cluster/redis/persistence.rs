@@ -110,6 +110,17 @@ fn a_single_server_that_cannot_save_is_neither_stopped_nor_restarted() {
 }
 
 #[lab]
+fn a_hole_in_the_append_only_file_costs_no_write() {
+    let Some(cache) = &Cache::start(REDIS, &["n1"], "save \"\"") else { return };
+    cache.halt();
+    let insert_hole = "{ head -c 8 /dev/zero; cat $file; } >copy && cat copy >$file";
+    on(&cache.bench, "n1", &format!("cd {DATA} && for file in *appendonlydir/*.incr.aof; do {insert_hole}; done"));
+    expect(cache.ctl("run testpkg1"), 0, "runs on n1");
+    cache.assert_nothing_lost();
+    cache.until_printed("logs testpkg1 --node n1", "removed the holes");
+}
+
+#[lab]
 fn a_server_that_has_started_without_space_turns_its_append_only_file_on_later() {
     let Some(cache) = &Cache::cluster(REDIS, PAIR, "save \"\"") else { return };
     on(&cache.bench, "n1", &format!("! cat /dev/zero >{DATA}/filler && truncate -s -512K {DATA}/filler"));
