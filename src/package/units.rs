@@ -1,4 +1,4 @@
-//! The serializable duration type, in whole milliseconds.
+//! The parser for durations, and the serializable duration type in whole milliseconds.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,6 +15,23 @@ pub struct Millis(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write a number and a unit, like 500ms, 30s, 1m30s or 2h")]
 pub struct BadDuration;
+
+/// Reads a duration that a user has written, such as `1m 30s`.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, BadDuration> {
+    // humantime panics if a sum overflows by a carry from the nanoseconds, so it gets one number and unit at a time.
+    let mut total = Duration::ZERO;
+    let mut rest = text;
+    loop {
+        let unit = rest.find(char::is_alphabetic).unwrap_or(rest.len());
+        let end = rest[unit..].find(|it: char| it.is_ascii_digit()).map_or(rest.len(), |length| unit + length);
+        let term = humantime::parse_duration(&rest[..end]).map_err(|_| BadDuration)?;
+        total = total.checked_add(term).ok_or(BadDuration)?;
+        rest = &rest[end..];
+        if rest.is_empty() {
+            return Ok(total);
+        }
+    }
+}
 
 impl Millis {
     /// A whole number of seconds.
@@ -37,7 +54,7 @@ impl FromStr for Millis {
     type Err = BadDuration;
     /// Reads `30s`, `1m30s`, `500ms`; fractions of a millisecond are refused, because they would be lost.
     fn from_str(text: &str) -> Result<Self, BadDuration> {
-        let duration = humantime::parse_duration(text).map_err(|_| BadDuration)?;
+        let duration = parse_duration(text)?;
         let millis = Self::from(duration);
         if millis.duration() == duration { Ok(millis) } else { Err(BadDuration) }
     }
@@ -72,6 +89,14 @@ mod tests {
         for text in ["30", "", "s", "1us", "1.0001s", "-3s", "ten seconds", "999999999999999999h"] {
             assert_eq!(text.parse::<Millis>(), Err(BadDuration), "{text}");
         }
+    }
+
+    #[test]
+    fn a_sum_that_overflows_is_refused() {
+        for rest in ["999999999ns 1ns", "1000ms", "0.5s0.5s", "1s"] {
+            assert_eq!(parse_duration(&format!("{}s {rest}", u64::MAX)), Err(BadDuration), "{rest}");
+        }
+        assert_eq!(parse_duration("1 min 999999µs 1us "), Ok(Duration::from_secs(61)));
     }
 
     #[test]

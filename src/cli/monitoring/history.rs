@@ -45,7 +45,7 @@ pub enum HistorySubject {
 }
 
 pub(in crate::cli) fn lookback(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text.trim()).map_err(|_| "expected a duration such as 12h or 30d".to_owned())
+    crate::package::units::parse_duration(text.trim()).map_err(|_| "expected a duration such as 12h or 30d".to_owned())
 }
 
 fn subject(text: &str) -> Result<HistorySubject, String> {
