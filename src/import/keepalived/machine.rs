@@ -40,7 +40,8 @@ pub struct Instance {
     pub line: usize,
     pub name: String,
     pub priority: i64,
-    pub interface: Option<String>,
+    /// Its `interface`, if keepalived gives up the addresses when that loses its link.
+    pub tracked_interface: Option<String>,
     pub addresses: Vec<Virtual>,
     pub tracked: Vec<Tracked>,
     notify: Vec<Notify>,
@@ -158,19 +159,29 @@ impl Instance {
         let delay = || directive.read("preempt_delay", tracked::seconds).unwrap_or_default();
         let routes =
             directive.listed("virtual_routes").map(|line| (line.line, line.words.join(" "), address::route(line)));
+        let addresses: Vec<Virtual> = addresses.map(|line| Virtual::read(file, line, interface, imported)).collect();
+        let untracked = directive.last("dont_track_primary").map(|line| (file, line.consume(1).line));
+        if let Some(at) = untracked {
+            if addresses.iter().any(|address| address.device.as_deref() == interface) {
+                let why = "pkgctl moves an address when its interface loses the link; keepalived ignored that";
+                imported.note(at, ImportOutcome::Differs, "dont_track_primary", why);
+            } else {
+                imported.no_effect(at, "dont_track_primary");
+            }
+        }
         Self {
             line: directive.line,
             name: directive.value().to_owned(),
             priority,
             advertises_every: advertises_every.unwrap_or(Millis::from_secs(1)),
-            addresses: addresses.map(|line| Virtual::read(file, line, interface, imported)).collect(),
+            addresses,
             tracked: [
                 tracked::read(file, directive, all, imported),
                 tracked::interfaces(directive, interface.as_slice()),
             ]
             .concat(),
             notify: notify::read(file, directive, Some(priority), all, imported),
-            interface: interface.map(str::to_owned),
+            tracked_interface: interface.filter(|_| untracked.is_none()).map(str::to_owned),
             routes: routes.collect(),
             preempts: (!stays).then(delay),
             peers: peers.map(str::to_owned).collect(),

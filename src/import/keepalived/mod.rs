@@ -266,14 +266,14 @@ fn add_addresses(
         let device = address.device.as_ref().or(options.device.as_ref()).cloned();
         spec.resources.push(Part::ip("ip", address.text.as_str(), device).with_some("label", address.label.clone()));
     }
-    for Instance { line, name, interface, preempts, .. } in instances {
+    for Instance { line, name, tracked_interface, preempts, .. } in instances {
         if *preempts != instances[0].preempts {
             let why = "the instances of the sync group have different preemption settings, but a package has only \
                  one: check `failback`";
             imported.note((file, *line), ImportOutcome::Differs, &format!("preemption of {name}"), why);
         }
         let is_unused = |name: &&String| spec.resources.iter().all(|part| part.text("device") != Some(name));
-        if let Some(name) = interface.as_ref().filter(is_unused) {
+        if let Some(name) = tracked_interface.as_ref().filter(is_unused) {
             imported.note((file, *line), ImportOutcome::Differs, &format!("interface {name}"), machine::UNWATCHED);
         }
     }

@@ -17,6 +17,9 @@ const CHECK_LIMITS: (Millis, Millis) = (Millis(100), Millis::from_secs(3600));
 const START_SLACK: Millis = Millis::from_secs(3);
 /// The kernel truncates the name of a process to this length.
 const PROCESS_NAME_MAX: usize = 15;
+/// Settings without an equivalent, and keepalived's default for each, which is how the imported check behaves.
+const DEFAULTS: [(&str, u32); 5] =
+    [("delay", 0), ("fork_delay", 0), ("quorum", 1), ("rise", 1), ("terminate_delay", 0)];
 
 /// A script, process or interface that an instance tracks.
 #[derive(Clone, Debug, PartialEq)]
@@ -69,7 +72,9 @@ pub fn read(file: &str, tracking: &Directive, all: &[Directive], imported: &mut 
                 Script::read((file, directive.line), directive.word("script").unwrap_or_default(), &[], user, imported)
             }
         };
-        directive.read("rise", |count| (count == "1").then_some(()));
+        for (keyword, default) in DEFAULTS {
+            directive.read(keyword, |value| (value.parse() == Ok(default)).then_some(()));
+        }
         found.push(Tracked {
             line: directive.line,
             name: name.to_owned(),

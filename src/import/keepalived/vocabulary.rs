@@ -33,6 +33,10 @@ const BLOCKING: &[&str] = &[
     "quorum",
 ];
 
+/// The blocking keywords that only introduce a list, which may be empty.
+const LISTS: &[&str] =
+    &["static_ipaddress", "static_routes", "static_rules", "track_bfd", "track_file", "virtual_rules"];
+
 /// A setting that the operator must resolve.
 #[derive(Debug)]
 pub struct Blocker {
@@ -147,6 +151,7 @@ const GLOBAL: Vocabulary = Vocabulary {
 
 const INSTANCE: Vocabulary = Vocabulary {
     read: &[
+        "dont_track_primary",
         "interface",
         "nopreempt",
         "notify",
@@ -171,7 +176,6 @@ const INSTANCE: Vocabulary = Vocabulary {
         "authentication",
         "check_unicast_src",
         "debug",
-        "dont_track_primary",
         "down_timer_adverts",
         "garp_*",
         "higher_prio_send_advert",
@@ -333,6 +337,9 @@ fn report_directive(
             "it is invalid, overridden, or used by nothing that is imported",
         ),
         Meaning::Protocol => imported.no_effect(at, &what),
+        Meaning::Unsupported(_) if LISTS.contains(&what.as_str()) && line.block.is_empty() => {
+            imported.no_effect(at, &what);
+        }
         Meaning::Unsupported(why) if BLOCKING.contains(&line.keyword()) => {
             blockers.push(Blocker { line: line.line, what, why, within: None });
         }

@@ -303,3 +303,22 @@ fn routes_mail_and_escaped_quotes_are_translated() {
         ["virtual_routes 10.9.0.0/16 via 192.0.2.1 table 7", "virtual_routes 10.7.0.0/16 dev eth1"]
     );
 }
+
+#[test]
+fn a_default_that_is_spelled_out_needs_no_attention() {
+    let with = |lines: &str| {
+        let before = format!("static_routes {{\n}}\nvrrp_track_process dns {{\n process unbound\n {lines}\n}}");
+        one(&before, "track_process {\n dns\n }\n track_file {\n }")
+    };
+    let imported = with("quorum 1\n delay 0");
+    assert!(unresolved(&imported).is_empty() && notes(&imported, ImportOutcome::LeftOut).is_empty());
+    assert_eq!(unresolved(&with("quorum 2")), ["quorum 2"]);
+}
+
+#[test]
+fn dont_track_primary_differs_only_if_that_interface_carries_an_address() {
+    assert_note(&one("", "dont_track_primary"), ImportOutcome::Differs, "dont_track_primary", "loses the link");
+    let elsewhere = file("", "dont_track_primary\n virtual_ipaddress {\n 192.0.2.9/24 dev eth1\n }");
+    let imported = read(&[("a.conf", &elsewhere)], &["a", "b", "c"]);
+    assert_eq!(notes(&imported, ImportOutcome::Differs), []);
+}
