@@ -140,8 +140,11 @@ pub(super) async fn is_set<T: DeserializeOwned + zbus::Type + Default + PartialE
     false
 }
 
-/// Whether a command in `ExecStartPre=` has the prefix `+` or `!`.
+/// Whether a command in `ExecStartPre=` runs as root, by the prefix `+` or `!` or by the older `PermissionsStartOnly=`.
 async fn has_privileged_preparation(loaded: &Loaded) -> bool {
+    if is_set::<bool>(loaded, &["PermissionsStartOnly"]).await {
+        return !loaded.commands_of(&["ExecStartPre"]).await.is_empty();
+    }
     type FlaggedCommand = (String, Vec<String>, Vec<String>, u64, u64, u64, u64, u32, i32, i32);
     let commands: Vec<FlaggedCommand> = loaded.service.inner().get_property("ExecStartPreEx").await.unwrap_or_default();
     commands.iter().flat_map(|command| &command.2).any(|flag| matches!(flag.as_str(), "privileged" | "no-setuid"))
