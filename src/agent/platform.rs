@@ -296,7 +296,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Checks a package's prerequisites on this node.
-    fn examine(&self, _package: Package) -> impl Future<Output = Examination> + Send {
+    fn examine(&self, _package: Package, _cluster_addresses: Vec<IpAddr>) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }
     }
 

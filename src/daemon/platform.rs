@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
@@ -323,10 +323,13 @@ impl Platform for HostPlatform {
         sent.map_err(|errno| format!("cannot signal pid {pid}: {}", errno.desc()))
     }
 
-    async fn examine(&self, package: Package) -> Examination {
+    async fn examine(&self, package: Package, cluster_addresses: Vec<IpAddr>) -> Examination {
         let certificates = health::certificate_warnings(&package, wall_now());
-        let (mut examination, database, certificates) =
-            tokio::join!(needs::examine(&package), needs::database::findings(&package), certificates);
+        let (mut examination, database, certificates) = tokio::join!(
+            needs::examine(&package),
+            needs::database::findings(&package, cluster_addresses),
+            certificates
+        );
         examination.findings.extend(database.into_iter().chain(certificates));
         examination
     }

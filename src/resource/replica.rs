@@ -22,6 +22,8 @@ pub(crate) const QUESTION_VARIABLE: &str = "PKG_QUESTION";
 pub(crate) const SAVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(15);
 /// The inspector's time limit. It may read all WAL since the last checkpoint.
 pub(crate) const INSPECTION_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+/// The variable that tells the inspector the nodes' cluster addresses and the package's addresses.
+pub(crate) const INTENDED_VARIABLE: &str = "PKG_INTENDED_NETWORKS";
 /// The internal command that verifies a moved copy, and the variable with its input.
 pub(crate) const ADOPTER: &str = "replica-adopter";
 pub(crate) const ADOPTION_VARIABLE: &str = "PKG_ADOPTION";
@@ -37,6 +39,14 @@ pub(crate) enum CopyQuestion {
     Save,
     /// Which running Redis a takeover must stop.
     RunningServer,
+}
+
+/// The addresses on whose subnets a database is meant to be reachable.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct IntendedNetworks {
+    /// The cluster does not store their prefix lengths.
+    pub nodes: Vec<std::net::IpAddr>,
+    pub package: Vec<ipnet::IpNet>,
 }
 
 /// A message to a controller.

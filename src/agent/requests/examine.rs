@@ -1,7 +1,7 @@
 //! Checks a package's prerequisites on all of its nodes concurrently, and looks for conflicts within the cluster.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::agent::Agent;
@@ -18,6 +18,11 @@ use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thin
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Timeout for catching up with the leader.
 const CURRENT_WITHIN: Duration = Duration::from_secs(1);
+
+/// The addresses of all nodes, on all links.
+fn cluster_addresses(state: &State) -> Vec<IpAddr> {
+    state.nodes.values().flat_map(|node| node.links.iter().chain([&node.address])).map(SocketAddr::ip).collect()
+}
 
 impl<P: Platform> Agent<P> {
     /// The findings of each of the package's nodes. Cluster-wide conflicts are reported for every node.
@@ -72,7 +77,8 @@ impl<P: Platform> Agent<P> {
         let probes = self.consensus.read(|state| state.probes(&package, self.me));
         let outcomes = probes.iter().map(|probe| self.keeper_host.run_probe(&package.name, probe, false));
         let outcomes = futures::future::join_all(outcomes);
-        let (mut examination, outcomes) = futures::future::join(self.platform.examine(package.clone()), outcomes).await;
+        let examination = self.platform.examine(package.clone(), self.consensus.read(cluster_addresses));
+        let (mut examination, outcomes) = futures::future::join(examination, outcomes).await;
         let mount_points = self.consensus.read(|state| state.mount_points(&package));
         for need in needs(&package) {
             let is_about = |finding: &Finding| finding.resource == need.resource && finding.key == need.key;

@@ -15,7 +15,9 @@ use crate::engine::command::StopScope;
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
-use crate::package::kind::{DIRECTORY_KEY, RESTORE_KEY, RUNNING_SERVER_KEY, Replicated, TARGET_KEY, VERSION_KEY};
+use crate::package::kind::{
+    DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, RUNNING_SERVER_KEY, Replicated, TARGET_KEY, VERSION_KEY,
+};
 use crate::package::need::Meaning;
 use crate::package::{Finding, NodeName, Package, PackageName};
 
@@ -57,6 +59,10 @@ pub(super) async fn seed<D: Backend>(
     {
         // A second server would overwrite the files of one that the takeover cannot identify.
         check_redis(&backend, &definition, RUNNING_SERVER_KEY).await?;
+        // An empty node gets its copy without a further command, and uses its own configuration files.
+        if matches!(definition.replicated(), Some((_, Replicated::Postgresql(_)))) {
+            check_all_nodes(&backend, &definition, LISTEN_KEY).await?;
+        }
     }
     if !has_served && !accept_loss {
         compare_copies(&backend, &package, &node).await?;
@@ -73,8 +79,10 @@ pub(super) async fn rebuild<D: Backend>(
     Body(CopyRequest { node }): Body<CopyRequest>,
 ) -> Result<Json<Changed>, ApiError> {
     backend.linearize().await?;
-    check_node(&backend, &name(&given)?, &node, |finding| [DIRECTORY_KEY, VERSION_KEY].contains(&finding.key.as_str()))
-        .await?;
+    check_node(&backend, &name(&given)?, &node, |finding| {
+        [DIRECTORY_KEY, LISTEN_KEY, VERSION_KEY].contains(&finding.key.as_str())
+    })
+    .await?;
     submit(&backend, &given, &node, by, |node| Change::Rebuild { node, replace: true }).await
 }
 
@@ -98,7 +106,7 @@ pub(super) async fn adopt<D: Backend>(
     })?;
     let Some(adoption) = adoption else { return Ok(Json(Changed { index: revision, reply: Reply::Already })) };
     check_node(&backend, &package, &node, |finding| {
-        [DIRECTORY_KEY, VERSION_KEY, "user"].contains(&finding.key.as_str())
+        [DIRECTORY_KEY, LISTEN_KEY, VERSION_KEY, "user"].contains(&finding.key.as_str())
     })
     .await?;
     let kind = adoption.kind;
@@ -149,6 +157,10 @@ pub(super) async fn check_redis<D: Backend>(backend: &D, package: &Package, key:
     if !matches!(package.replicated(), Some((_, Replicated::Redis(_)))) {
         return Ok(());
     }
+    check_all_nodes(backend, package, key).await
+}
+
+async fn check_all_nodes<D: Backend>(backend: &D, package: &Package, key: &str) -> Result<(), ApiError> {
     for answer in inspect(backend, package, |_| true).await {
         if let Some(finding) = answer.findings.iter().find(|finding| finding.key == key) {
             return Err(ApiError::conflict(format!(

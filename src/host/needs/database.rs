@@ -1,12 +1,14 @@
 //! Checks a node's PostgreSQL or Redis installation, or a moved copy, in a separate process.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::process::Stdio;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use ipnet::IpNet;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::process::Command;
@@ -18,7 +20,7 @@ use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
 use crate::resource::replica::{
     ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, CopyQuestion, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR,
-    QUESTION_VARIABLE,
+    INTENDED_VARIABLE, IntendedNetworks, QUESTION_VARIABLE,
 };
 
 type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
@@ -27,14 +29,17 @@ type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
 /// request joins it.
 static RUNNING: Mutex<BTreeMap<String, Inspection>> = Mutex::new(BTreeMap::new());
 
-pub(crate) async fn findings(package: &Package) -> Vec<Finding> {
+pub(crate) async fn findings(package: &Package, nodes: Vec<IpAddr>) -> Vec<Finding> {
     let Some((resource, service)) = package.replicated() else { return Vec::new() };
     let product = match service {
         Replicated::Postgresql(_) => "PostgreSQL",
         Replicated::Redis(_) => "Redis",
         Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => return Vec::new(),
     };
-    let inspection = join_or_start(json!(package).to_string());
+    let addresses = package.resources.iter().filter_map(|resource| resource.kind.hold().address());
+    let subnets = addresses.filter_map(|ip| IpNet::new(ip.address, ip.prefix).ok());
+    let intended = IntendedNetworks { nodes, package: subnets.collect() };
+    let inspection = join_or_start(json!(package).to_string(), intended);
     timeout(CHECK_TIMEOUT, inspection).await.ok().flatten().unwrap_or_else(|| {
         vec![Finding::incomplete(
             resource.name.clone(),
@@ -43,16 +48,18 @@ pub(crate) async fn findings(package: &Package) -> Vec<Finding> {
     })
 }
 
-fn join_or_start(definition: String) -> Inspection {
+fn join_or_start(definition: String, intended: IntendedNetworks) -> Inspection {
     let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     running.retain(|_, inspection| inspection.peek().is_none());
-    let inspection = running.entry(definition.clone()).or_insert_with(|| inspect(definition).boxed().shared());
+    let inspection =
+        running.entry(definition.clone()).or_insert_with(|| inspect(definition, intended).boxed().shared());
     crate::task::spawn(inspection.clone());
     inspection.clone()
 }
 
-async fn inspect(definition: String) -> Option<Vec<Finding>> {
-    serde_json::from_slice(&run(INSPECTOR, &[(DEFINITION_VARIABLE, definition)], INSPECTION_WITHIN).await?).ok()
+async fn inspect(definition: String, intended: IntendedNetworks) -> Option<Vec<Finding>> {
+    let input = [(DEFINITION_VARIABLE, definition), (INTENDED_VARIABLE, json!(intended).to_string())];
+    serde_json::from_slice(&run(INSPECTOR, &input, INSPECTION_WITHIN).await?).ok()
 }
 
 /// The inspector's answer about the copy on this node. None if it has none.

@@ -97,7 +97,7 @@ pub use self::ocf::OcfResource;
 pub use self::options::WithOptions;
 pub use self::postgresql::PostgresqlResource;
 pub(crate) use self::postgresql::{
-    Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, UPGRADE_GUIDE,
+    Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, LISTEN_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, UPGRADE_GUIDE,
     VERSION_KEY, VERSION_MIN, database_replacement,
 };
 pub use self::program::ProgramResource;

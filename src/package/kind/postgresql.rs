@@ -74,12 +74,13 @@ pub static SCHEMA: Schema = Schema {
 
 /// The keys of the inspector's findings that callers tell apart: an unusable directory, a restored backup that awaits
 /// recovery, a recovery target that would be ignored, a delay that only a follower may have, a problem with the
-/// package's rules, and an unsupported version.
+/// package's rules, networks that a takeover would open, and an unsupported version.
 pub(crate) const DIRECTORY_KEY: &str = "data";
 pub(crate) const RESTORE_KEY: &str = "recovery.signal";
 pub(crate) const TARGET_KEY: &str = "recovery_target";
 pub(crate) const DELAY_KEY: &str = "followers";
 pub(crate) const HBA_KEY: &str = "hba";
+pub(crate) const LISTEN_KEY: &str = "listen_addresses";
 pub(crate) const VERSION_KEY: &str = "version";
 
 const CLUSTER: &str = "cluster = \"15/main\"";

@@ -116,6 +116,11 @@ pub(super) fn with_block(old: &[u8], block: &str) -> Vec<u8> {
     }
 }
 
+/// Whether pkgctl has written its block to the file.
+pub(super) fn has_block(contents: &[u8]) -> bool {
+    split_once(contents, BEGIN).is_some()
+}
+
 fn split_once<'a>(bytes: &'a [u8], marker: &str) -> Option<(&'a [u8], &'a [u8])> {
     let at = bytes.windows(marker.len()).position(|window| window == marker.as_bytes())?;
     Some((&bytes[..at], &bytes[at + marker.len()..]))

@@ -16,10 +16,10 @@ use super::settings::accepted;
 use super::sql::{Link, QUICK};
 use super::trial::Trial;
 use super::wal::{Control, ControlState};
-use super::{RUN_DIRECTORY, become_user, locations, logins};
+use super::{RUN_DIRECTORY, become_user, exposure, locations, logins};
 use crate::package::kind::{
-    DELAY_KEY, DIRECTORY_KEY, HBA_KEY, PostgresqlResource, RESTORE_KEY, TARGET_KEY, UPGRADE_GUIDE, VERSION_KEY,
-    VERSION_MIN,
+    DELAY_KEY, DIRECTORY_KEY, HBA_KEY, LISTEN_KEY, PostgresqlResource, RESTORE_KEY, TARGET_KEY, UPGRADE_GUIDE,
+    VERSION_KEY, VERSION_MIN,
 };
 use crate::package::problem::quoted;
 use crate::package::{Finding, ResourceName};
@@ -241,6 +241,9 @@ impl Inspector<'_> {
             fs::canonicalize(trial.site.setting("hba_file").await?).ok().as_deref().and_then(Path::parent)
         {
             self.require_writable(directory);
+        }
+        if let Some(what) = exposure::find(site, &trial.site, &wanted.hba).await? {
+            self.add(LISTEN_KEY, what, exposure::REMEDY);
         }
         let mut checked = CHECKED.to_vec();
         if site.directory.data.join("backup_label").exists()

@@ -4,7 +4,7 @@
 //! - Damage: `origin`, `relations` and `write_monitor` find it; `damage` stores it.
 //! - Data from elsewhere: `adoption` accepts a standby or a backup, and `relocation` verifies a moved copy.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector`, `logins`, `survey` and
-//!   `fingerprints` check it.
+//!   `fingerprints` check it. `exposure` compares the `host_rules` with the node's networks before a takeover.
 //! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild` with `space`, `seed`, `numbering`, `promotion` and `primary`; `slots` and
 //!   `archive` serve third parties.
@@ -27,8 +27,10 @@ mod damage;
 mod directory;
 mod disk;
 mod divergence;
+mod exposure;
 mod fingerprints;
 mod handover;
+mod host_rules;
 mod inspector;
 mod installation;
 mod lineage;

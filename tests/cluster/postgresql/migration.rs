@@ -5,7 +5,7 @@ use std::fs;
 use pkgctl::lab::Database;
 use serde_json::{Value, json};
 
-use crate::support::bench::Bench;
+use crate::support::bench::{Bench, PATIENCE};
 use crate::support::commands::{expect, run};
 use crate::support::postgresql::tools::{archive, shell};
 use crate::support::postgresql::{NODES, Pair, cluster, copy, until_copy};
@@ -107,6 +107,34 @@ fn a_rule_that_locks_out_md5_passwords_is_reported_and_the_guides_rule_accepts_b
     // The server's log is where the guide says.
     assert!(GUIDE.contains("`pkgctl logs db`"));
     expect(run(&bench, "n3", "logs testpkg1 --node n1"), 0, "password authentication failed for user \"legacy\"");
+}
+
+#[lab]
+fn a_takeover_is_refused_while_it_would_open_a_copy_to_another_network() {
+    const REFUSAL: &str = "would admit clients in 192.0.2.0/24 that listen_addresses = 'localhost' keeps out";
+    const WIDE: &str = "echo 'host all all 0.0.0.0/0 md5' >>etc/pg_hba.conf\n";
+    const NARROW: &str = "sed -i /0.0.0.0/d etc/pg_hba.conf";
+    let Some((bench, database)) = cluster("vm", |spec| spec) else { return };
+    let on = |node: &str, script: &str| shell(&bench, &database, node, script);
+    for node in &NODES[..2] {
+        let ran = bench.lab.run_in(node, &["ip", "address", "add", "192.0.2.1/24", "dev", "eth0"], PATIENCE).unwrap();
+        assert!(ran.success(), "{}", ran.stderr);
+        on(node, &format!("{INITDB}{DEBIAN_LAYOUT}{WIDE}"));
+    }
+    init(&bench, &database.definition("testpkg1", &NODES[..2], "config = '/run/database/etc'\n"), "");
+    expect(run(&bench, "n3", SEED), 4, REFUSAL);
+
+    on("n1", "echo \"listen_addresses = '*'\" >>etc/postgresql.conf");
+    expect(run(&bench, "n3", SEED), 4, "on n2, pkgctl listens on all addresses");
+    on("n2", NARROW);
+    expect(run(&bench, "n3", SEED), 0, "");
+
+    on("n2", WIDE);
+    expect(run(&bench, "n3", REBUILD), 4, REFUSAL);
+
+    // A copy that pkgctl runs is not judged again.
+    on("n1", "sed -i /^listen_addresses/d etc/postgresql.conf");
+    expect(run(&bench, "n3", "check testpkg1"), 1, "n1: meets the requirements");
 }
 
 #[lab]
