@@ -20,6 +20,7 @@
 //! - `inventory`: lists the files that packages use, for their comparison between nodes.
 //! - [`users`]: user and group lookup. `secrets`: reads secrets from files.
 //! - [`netlink`]: interfaces, addresses, nftables, and the sockets bound to an address.
+//! - `arp_ignore`: whether the node answers ARP for an address on `lo`.
 //! - [`pr`]: persistent reservations on block devices.
 //! - [`pressure`]: pressure stall information for CPU, I/O and memory.
 //! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
@@ -32,6 +33,7 @@
 //! - `arp_watch`: the packet socket that detects conflicts for addresses that are up.
 
 pub mod arp;
+pub(crate) mod arp_ignore;
 pub(crate) mod arp_watch;
 pub mod block;
 pub(crate) mod boot;

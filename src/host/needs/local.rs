@@ -5,15 +5,16 @@ use std::net::IpAddr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nix::ifaddrs::getifaddrs;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;
 use nix::unistd::{AccessFlags, access};
 
 use super::{Problem, script, steering, unmet};
 use crate::blocking;
-use crate::host::block;
 use crate::host::mounts::{self, Mounted};
 use crate::host::users::{self, UserError};
+use crate::host::{arp_ignore, block};
 use crate::package::Thing;
 
 /// Runs a check on a thread, because any of them can hang on a filesystem or server. One that cannot be run passes.
@@ -49,22 +50,28 @@ pub(super) fn check_blocking(thing: &Thing) -> Result<(), Problem> {
     }
 }
 
-/// Checks that no interface has `address`, or that the interface `only_on` does not.
+/// Checks that no interface has `address`, or that the interface `only_on` does not. A hidden copy on `lo` is allowed.
 fn check_free_address(address: IpAddr, only_on: Option<&str>) -> Result<(), Problem> {
-    let Some(interface) = interface_with(address, only_on) else { return Ok(()) };
+    let (loopback, others): (Vec<_>, Vec<_>) =
+        getifaddrs().into_iter().flatten().partition(|one| one.flags.contains(InterfaceFlags::IFF_LOOPBACK));
+    let has_it = |one: &InterfaceAddress| {
+        one.address.and_then(ip_of) == Some(address) && only_on.is_none_or(|wanted| wanted == one.interface_name)
+    };
+    let Some(found) = others.iter().find(|one| has_it(one)) else {
+        // The address's interface is not known here. The keeper checks that one when it starts the address.
+        let hides = |one: &InterfaceAddress| arp_ignore::hides_loopback(address, &one.interface_name);
+        if loopback.iter().any(has_it) && !others.iter().any(hides) {
+            return unmet(arp_ignore::exposed(address), arp_ignore::REMEDY);
+        }
+        return Ok(());
+    };
     unmet(
-        format!("{address} is already on {interface}, and pkgctl did not add it"),
+        format!("{address} is already on {}, and pkgctl did not add it", found.interface_name),
         format!(
             "stop the service that added it (for example, `systemctl disable --now keepalived`), or remove a \
              leftover address with `ip address del` (see `ip address show to {address}`)"
         ),
     )
-}
-
-/// The name of the interface that has `address`.
-fn interface_with(address: IpAddr, only_on: Option<&str>) -> Option<String> {
-    let having = getifaddrs().ok()?.filter(|one| one.address.and_then(ip_of) == Some(address));
-    having.map(|one| one.interface_name).find(|name| only_on.is_none_or(|wanted| wanted == name))
 }
 
 pub(super) fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {

@@ -21,6 +21,8 @@ use super::socket::{Protocol, Socket};
 pub(super) const PROTOCOL: u8 = 0x70;
 /// `infinity` of address lifetimes.
 const FOREVER: u32 = u32::MAX;
+/// The index of `lo` in every network namespace.
+const LOOPBACK_INDEX: u32 = 1;
 
 /// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,6 +103,11 @@ impl Address {
     pub(crate) fn is_own_in(&self, subnet: IpNet) -> bool {
         // Kernels before 5.18 do not mark floating addresses, but those never have a subnet.
         self.prefix < host_prefix(self.ip) && subnet.contains(&self.ip)
+    }
+
+    /// Whether the address is on `lo`, where pkgctl never adds one. A real server of IPVS has the floating address there.
+    pub(crate) fn is_on_loopback(&self) -> bool {
+        self.index == LOOPBACK_INDEX
     }
 
     /// Whether `ip` is in this address's subnet.

@@ -67,7 +67,9 @@ impl Worker {
 
     /// The interface that has the address, which may have been renamed. A link-local address can be on several.
     fn current_link(&self, ip: &IpResource, adopted: &[IpResource], there: &[Address]) -> Option<&Link> {
-        let is_floating = |address: &Address| !ip.is_link_local() || address.prefix == host_prefix(address.ip);
+        let is_floating = |address: &Address| {
+            !address.is_on_loopback() && (!ip.is_link_local() || address.prefix == host_prefix(address.ip))
+        };
         let instances = there.iter().filter(|address| address.ip == ip.address && is_floating(address));
         let mut links = instances.filter_map(|address| self.interfaces.at(address.index));
         let is_named =

@@ -44,7 +44,8 @@ impl Worker {
         self.routes.clear();
         let all =
             self.route.addresses().map_err(|e| format!("cannot list addresses left by a previous keeper: {e}"))?;
-        let left: Vec<Address> = all.iter().filter(|a| a.ours || self.record.lists(a.ip, a.prefix)).copied().collect();
+        let is_left = |a: &&Address| a.ours || (self.record.lists(a.ip, a.prefix) && !a.is_on_loopback());
+        let left: Vec<Address> = all.iter().filter(is_left).copied().collect();
         // Block, then delete the addresses, then remove the rules. Addresses are deleted even if blocking fails.
         let tables = match self.nft.tables() {
             // Without CAP_NET_ADMIN, a previous keeper cannot have added anything either.

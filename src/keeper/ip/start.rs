@@ -12,6 +12,7 @@ use super::closer::Closer;
 use super::interfaces::{InterfaceFault, Interfaces};
 use super::links::RestoreLimit;
 use super::worker::{Held, Phase, Worker, probe_failed};
+use crate::host::arp_ignore;
 use crate::host::netlink::nft::{Path, Seat};
 use crate::host::netlink::route::{Address, Link, host_prefix, no_interface_on};
 use crate::host::tap::{Hears, Tap};
@@ -203,9 +204,15 @@ impl Worker {
 
     /// Fails if a local interface already has the address, where it would outlive the lease unguarded. Probes cannot
     /// detect this, because they ignore local interfaces. Otherwise returns all local addresses.
+    ///
+    /// A copy on `lo` is allowed if it is hidden, because it then attracts no traffic.
     fn check_absent(&mut self, ip: &IpResource, index: u32) -> Result<Vec<Address>, String> {
         let failed = |e| format!("cannot list addresses: {e}; nothing was started");
-        let collides = |address: &&Address| address.ip == ip.address && (address.index == index || !ip.is_link_local());
+        let collides = |address: &&Address| {
+            address.ip == ip.address
+                && (address.index == index || !ip.is_link_local())
+                && !(address.is_on_loopback() && arp_ignore::hides_loopback(ip.address, &ip.device))
+        };
         let scope = if ip.is_link_local() { index } else { 0 };
         let mut all = self.addresses.list(&mut self.route).map_err(failed)?;
         // Only a new listing justifies a refusal.
@@ -214,6 +221,9 @@ impl Worker {
             all = self.addresses.list(&mut self.route).map_err(failed)?;
         }
         let Some(found) = all.iter().find(collides) else { return Ok(all) };
+        if found.is_on_loopback() {
+            return Err(format!("{}, so nothing was started; {}", arp_ignore::exposed(found.ip), arp_ignore::REMEDY));
+        }
         let links = self.route.links().unwrap_or_default();
         let name = links.iter().find(|link| link.index == found.index).map_or("an interface", |link| &link.name);
         Err(not_ours(&format!("{}/{}", found.ip, found.prefix), name))

@@ -173,7 +173,7 @@ impl Worker {
     }
 
     /// Deletes every instance of an address. Another process may have added it again, with a subnet prefix or on
-    /// another interface, where it would outlive the lease unguarded.
+    /// another interface, where it would outlive the lease unguarded. One on `lo` belongs to a real server of IPVS.
     fn delete(&mut self, place: &Place) -> Result<(), String> {
         self.remove_source(place);
         let Some(held) = self.held.get(place) else { return Ok(()) };
@@ -181,7 +181,9 @@ impl Worker {
         let index = held.link.index;
         let scope = held.scope();
         let is_link_local = held.ip.is_link_local();
-        let is_instance = |address: &&Address| address.ip == ip && (address.index == index || !is_link_local);
+        let is_instance = |address: &&Address| {
+            address.ip == ip && (address.index == index || !is_link_local) && !address.is_on_loopback()
+        };
         let Ok(all) = self.addresses.list(&mut self.route) else {
             return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
         };

@@ -68,6 +68,21 @@ fn the_subnet_route_remains_until_the_last_floating_address_is_removed() {
 }
 
 #[lab]
+fn an_address_on_lo_prevents_a_start_only_while_the_node_answers_arp_for_it() {
+    let Some(bench) = with_an_interface(true) else { return };
+    let arp_ignore = |value: u8| {
+        let line = format!("for file in /proc/sys/net/ipv4/conf/*/arp_ignore; do echo {value} >$file; done");
+        shell(&bench, &line).expect("the sysctl");
+    };
+    shell(&bench, "ip addr add 10.99.0.100/32 dev lo && ip addr add 10.99.0.101/32 dev lo").expect("a real server");
+    arp_ignore(1);
+    runs(&bench, "hidden", "10.99.0.100/24");
+    arp_ignore(0);
+    let (code, said) = run(&bench, "exposed", &["10.99.0.101/24".to_owned()]);
+    assert!(code != 0 && said.contains("arp_ignore = 1"), "{code}: {said}");
+}
+
+#[lab]
 fn an_address_is_not_started_on_a_port_of_a_bridge_and_the_bridge_is_named() {
     let Some(bench) = with_an_interface(true) else { return };
     shell(&bench, "ip link add br7 type bridge && ip link set br7 up && ip link set eth1 master br7")

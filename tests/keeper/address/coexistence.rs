@@ -5,12 +5,13 @@ use std::assert_matches;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
 
-use pkgctl::host::netlink::route::Route;
+use nix::sys::signal::Signal;
+use pkgctl::host::netlink::route::{Route, host_prefix};
 use pkgctl::host::netlink::subnet::{Subnet, SubnetRoute};
 use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome};
 
 use super::{ask, has, on_device, start, stop};
-use crate::bench::{Bench, MEDIUM_TTL};
+use crate::bench::{Agent, Bench, Keeper, MEDIUM_TTL};
 use crate::scene::{DEVICE, add_address, add_address_to, delete_address, scene, set_up, until};
 
 const OWN: [(&str, u8); 2] = [("10.0.0.1", 24), ("fd00::1", 64)];
@@ -237,5 +238,44 @@ fn a_copy_on_an_interface_that_is_down_is_deleted_and_prevents_a_start() {
             let refused = b.agent.ask(Op::StartIp { place, ip: on_device(address, prefix) });
             assert_matches!(&refused, OperationOutcome::Failed { why } if why.contains("down0"));
         }
+    });
+}
+
+/// The interface and prefix length of each instance of an address.
+fn instances(address: &str) -> Vec<String> {
+    let mut route = Route::open().unwrap();
+    let links = route.links().unwrap();
+    let name = |index| &links.iter().find(|link| link.index == index).unwrap().name;
+    let all = route.addresses().unwrap().into_iter().filter(|found| found.ip == ip(address));
+    all.map(|found| format!("{}/{}", name(found.index), found.prefix)).collect()
+}
+
+#[test]
+fn a_real_servers_hidden_address_on_lo_allows_a_start_and_is_left_alone() {
+    scene(|scene| {
+        let arp_ignore = |of: &str, value| std::fs::write(format!("/proc/sys/net/ipv4/conf/{of}/arp_ignore"), value);
+        let mut b = Bench::leased();
+        for (address, _) in ONE {
+            add_address_to("lo", ip(address), host_prefix(ip(address)));
+            ask::serve(ip(address));
+        }
+        arp_ignore("all", "0").and(arp_ignore(DEVICE, "0")).unwrap();
+        let refused = b.agent.ask(Op::StartIp { place: b.place("four", 100), ip: on_device(ONE[0].0, 24) });
+        assert_matches!(&refused, OperationOutcome::Failed { why } if why.contains("arp_ignore = 1"));
+
+        arp_ignore("all", "1").unwrap();
+        for (name, (address, prefix)) in ["four", "six"].into_iter().zip(ONE) {
+            let place = start(&mut b, name, on_device(address, prefix));
+            scene.on_client(move || ask::await_answer("the client is served", &mut ask::by_udp(ip(address))));
+            stop(&mut b, &place);
+            assert_eq!(instances(address), [format!("lo/{}", host_prefix(ip(address)))]);
+            ask::await_answer("the real server is not blocked", &mut ask::by_udp(ip(address)));
+            start(&mut b, name, on_device(address, prefix));
+        }
+        b.keeper.signal(Signal::SIGKILL);
+        b.keeper.wait();
+        b.keeper = Keeper::start(&b.dir);
+        assert!(Agent::attach(&mut b.keeper).welcome.clean);
+        assert_eq!(ONE.map(|(address, _)| instances(address)), [["lo/32"], ["lo/128"]]);
     });
 }
