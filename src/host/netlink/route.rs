@@ -1,9 +1,11 @@
 //! Lists links and addresses in this network namespace, and adds and deletes addresses.
 
 use std::net::IpAddr;
+use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
+use std::time::Duration;
 
 use ipnet::IpNet;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::address::{
     AddressAttribute, AddressCacheInfo, AddressFlags, AddressHeaderFlags, AddressMessage, AddressProtocol, AddressScope,
 };
@@ -19,10 +21,11 @@ use super::socket::{Protocol, Socket};
 /// even without its record. Neither the kernel nor routing daemons use this number. Do not reuse it: a keeper deletes
 /// every marked route that does not belong to one of its addresses.
 pub(super) const PROTOCOL: u8 = 0x70;
-/// `infinity` of address lifetimes.
-const FOREVER: u32 = u32::MAX;
 /// The index of `lo` in every network namespace.
 const LOOPBACK_INDEX: u32 = 1;
+
+/// See [`pause_listings`].
+static LISTINGS: RwLock<()> = RwLock::new(());
 
 /// A network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +127,34 @@ impl Address {
     }
 }
 
+/// A floating address as it is configured on a link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FloatingAddress {
+    pub ip: IpAddr,
+    /// Prefix length in bits.
+    pub prefix: u8,
+    /// Index of its interface.
+    pub index: u32,
+    /// Only IPv4 supports labels.
+    pub label: Option<String>,
+}
+
+impl FloatingAddress {
+    fn message(&self, lifetime: Duration) -> RouteNetlinkMessage {
+        let mut message = address_message(self.ip, self.prefix, self.index);
+        message.attributes.extend(self.label.clone().map(AddressAttribute::Label));
+        message.header.flags = AddressHeaderFlags::NoDad;
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
+        message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)));
+        let mut seconds = AddressCacheInfo::default();
+        // The kernel refuses zero.
+        seconds.ifa_valid = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).max(1);
+        seconds.ifa_preferred = if self.ip.is_ipv4() { seconds.ifa_valid } else { 0 };
+        message.attributes.push(AddressAttribute::CacheInfo(seconds));
+        RouteNetlinkMessage::NewAddress(message)
+    }
+}
+
 /// An rtnetlink socket for links, addresses and routes.
 #[derive(Debug)]
 pub struct Route {
@@ -183,6 +214,7 @@ impl Route {
 
     /// The addresses of all links.
     pub fn addresses(&mut self) -> Result<Vec<Address>, NetlinkError> {
+        let _listing = LISTINGS.read().unwrap_or_else(PoisonError::into_inner);
         let ask = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let found = self.socket.dump("list addresses", &ask)?;
         Ok(found.iter().filter_map(address_of).collect())
@@ -204,43 +236,21 @@ impl Route {
         })
     }
 
-    /// Adds a host address (/32 or /128) with pkgctl's mark. Duplicate address detection is off: it takes a second, and
-    /// the guard would block the kernel's probe.
+    /// Adds a floating address with pkgctl's mark. The kernel deletes it after `lifetime`, which is rounded down to seconds.
+    /// Duplicate address detection is off: it takes a second, and the guard would block the kernel's probe.
     ///
-    /// The address has no subnet because Linux groups IPv4 addresses with the same subnet and prefix length. Deleting
-    /// the first (primary) one deletes the rest unless `promote_secondaries` is set, which any tool can change. A host
-    /// address is never in such a group, regardless of the order of additions and deletions, and even if pkgctl is not
-    /// running. In IPv6 the shared subnet route causes a similar dependency. [`Route::add_route`] adds the subnet route
-    /// separately.
-    ///
-    /// IPv6 addresses are deprecated from the start: they answer, but are not chosen as a source.
+    /// The address gets no subnet route, which it would share with the node's own addresses. [`Route::add_route`] adds one
+    /// separately. IPv6 addresses are deprecated from the start: they answer, but are not chosen as a source.
     ///
     /// # Errors
     /// `EEXIST` if the link already has the address, or `ENODEV` if the link does not exist.
-    pub fn add_address(&mut self, ip: IpAddr, index: u32) -> Result<(), NetlinkError> {
-        self.add_labelled_address(ip, index, None)
+    pub(crate) fn add_address(&mut self, address: &FloatingAddress, lifetime: Duration) -> Result<(), NetlinkError> {
+        self.socket.request(&format!("add {}", address.ip), address.message(lifetime), NLM_F_CREATE | NLM_F_EXCL)
     }
 
-    /// [`Route::add_address`] with a label, which only IPv4 supports.
-    pub(crate) fn add_labelled_address(
-        &mut self,
-        ip: IpAddr,
-        index: u32,
-        label: Option<&str>,
-    ) -> Result<(), NetlinkError> {
-        let mut message = address_message(ip, host_prefix(ip), index);
-        message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
-        let flags = AddressFlags::Permanent | AddressFlags::NoDad | AddressFlags::NoPrefixRoute;
-        message.header.flags = AddressHeaderFlags::NoDad | AddressHeaderFlags::Permanent;
-        message.attributes.push(AddressAttribute::Flags(flags));
-        message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(PROTOCOL)));
-        if ip.is_ipv6() {
-            let mut lifetime = AddressCacheInfo::default();
-            (lifetime.ifa_preferred, lifetime.ifa_valid) = (0, FOREVER);
-            message.attributes.push(AddressAttribute::CacheInfo(lifetime));
-        }
-        let what = format!("add {ip}");
-        self.socket.request(&what, RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL)
+    /// Gives a floating address a new lifetime, even if it was permanent. The kernel adds the address if it is missing.
+    pub(crate) fn renew_address(&mut self, address: &FloatingAddress, lifetime: Duration) -> Result<(), NetlinkError> {
+        self.socket.request(&format!("renew the lifetime of {}", address.ip), address.message(lifetime), NLM_F_REPLACE)
     }
 
     /// Deletes an address. A missing address or link is not an error.
@@ -259,6 +269,12 @@ impl Route {
     pub fn request(&mut self, what: &str, message: RouteNetlinkMessage, flags: u16) -> Result<(), NetlinkError> {
         self.socket.request(what, message, flags)
     }
+}
+
+/// Makes this process's calls of [`Route::addresses`] wait. Each renewal of an IPv6 address interrupts a long listing, so a
+/// series of them would make it fail.
+pub(crate) fn pause_listings() -> RwLockWriteGuard<'static, ()> {
+    LISTINGS.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Explains why [`Route::link_on`] has found nothing.

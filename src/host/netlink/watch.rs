@@ -17,10 +17,12 @@ pub(super) const RTNLGRP_IPV4_IFADDR: u32 = 5;
 const RTNLGRP_IPV4_ROUTE: u32 = 7;
 pub(super) const RTNLGRP_IPV6_IFADDR: u32 = 9;
 const RTNLGRP_IPV6_ROUTE: u32 = 11;
+const RTM_NEWADDR: u16 = 20;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
-/// The offsets of a message's type, its route's protocol, and the requester's port ID.
+/// The offsets of a message's type, its address's prefix length, its route's protocol, and the requester's port ID.
 const TYPE_OFFSET: u32 = 4;
+const PREFIX_OFFSET: u32 = 16 + 1;
 const ROUTE_PROTOCOL_OFFSET: u32 = 16 + 5;
 const PORT_OFFSET: u32 = 12;
 
@@ -61,10 +63,10 @@ impl AsFd for RouteWatch {
 
 impl RouteWatch {
     /// Subscribes in this thread's network namespace. The descriptor becomes readable on an event. Route changes made
-    /// through `own` are ignored.
-    pub fn open(own: &Route) -> Result<Self, NetlinkError> {
+    /// through `own` are ignored, and so are the lifetimes that are renewed through `renewal_port`.
+    pub fn open(own: &Route, renewal_port: u32) -> Result<Self, NetlinkError> {
         let socket = Socket::subscribe(Protocol::Route, &[])?;
-        SockRef::from(&socket).attach_filter(&filter(own.port())).map_err(|e| NetlinkError::Open {
+        SockRef::from(&socket).attach_filter(&filter(own.port(), renewal_port)).map_err(|e| NetlinkError::Open {
             what: "links and addresses",
             errno: Errno::from_raw(e.raw_os_error().unwrap_or(0)),
         })?;
@@ -124,7 +126,10 @@ pub fn change_of(message: &KernelMessage<'_>) -> Option<Change> {
 
 /// A classic BPF filter that drops route events, except deletions of pkgctl's routes through another port. A router's
 /// own routes change by the thousand.
-fn filter(own_port: u32) -> Vec<SockFilter> {
+///
+/// It also drops the event that each renewal of a lifetime causes. IPv6 events name no port, so it drops those of all new
+/// or changed /128 addresses, which affect no subnet.
+fn filter(own_port: u32, renewal_port: u32) -> Vec<SockFilter> {
     const LOAD_WORD: u16 = 0x20;
     const LOAD_HALF: u16 = 0x28;
     const LOAD_BYTE: u16 = 0x30;
@@ -134,6 +139,11 @@ fn filter(own_port: u32) -> Vec<SockFilter> {
     let kind = |kind: u16| u32::from(kind.to_be());
     vec![
         SockFilter::new(LOAD_HALF, 0, 0, TYPE_OFFSET),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 4, kind(RTM_NEWADDR)),
+        SockFilter::new(LOAD_BYTE, 0, 0, PREFIX_OFFSET),
+        SockFilter::new(JUMP_IF_EQUAL, 9, 0, 128),
+        SockFilter::new(LOAD_WORD, 0, 0, PORT_OFFSET),
+        SockFilter::new(JUMP_IF_EQUAL, 7, 6, renewal_port.to_be()),
         SockFilter::new(JUMP_IF_EQUAL, 6, 0, kind(RTM_NEWROUTE)),
         SockFilter::new(JUMP_IF_EQUAL, 0, 4, kind(RTM_DELROUTE)),
         SockFilter::new(LOAD_BYTE, 0, 0, ROUTE_PROTOCOL_OFFSET),

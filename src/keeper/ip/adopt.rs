@@ -63,6 +63,10 @@ impl Worker {
             Ok(()) => self.reconcile(),
             Err(why) => self.lapse_all(&why),
         }
+        // Last, because the inherited element expires long before the addresses do.
+        for (place, held) in self.held.iter().filter(|(_, held)| held.is_up()) {
+            self.lifetimes.adopt(place, held.floating());
+        }
     }
 
     /// The interface that has the address, which may have been renamed. A link-local address can be on several.

@@ -37,6 +37,7 @@ impl Worker {
         if self.grant.take().is_some() {
             let _ = self.renewer.revoke();
         }
+        self.lifetimes.release_all();
         self.held.clear();
         for place in std::mem::take(&mut self.leaving).into_keys() {
             self.done(&place, AddressAction::Down);

@@ -15,7 +15,7 @@ use super::start::use_send_only_tap;
 use super::worker::{Held, Phase, Worker};
 use crate::engine::HolderTime;
 use crate::host::netlink::nft::Seat;
-use crate::host::netlink::route::{Address, Link, host_prefix};
+use crate::host::netlink::route::{Address, FloatingAddress, Link, host_prefix};
 use crate::host::netlink::watch::Change;
 use crate::keeper_protocol::Place;
 use crate::maps::CollectMap;
@@ -162,6 +162,7 @@ impl Worker {
             return;
         }
         for place in &places {
+            self.lifetimes.release(place);
             match self.held.get_mut(place) {
                 Some(held) if held.is_up() => {
                     // Clear the index, which the kernel may reuse.
@@ -197,7 +198,12 @@ impl Worker {
             self.link_updated(link, false);
         }
         let there: BTreeSet<_> = addresses.iter().map(|address| (address.ip, address.index)).collect();
-        let is_missing = |held: &Held| held.is_up() && !there.contains(&(held.ip.address, held.link.index));
+        let is_missing = |held: &Held| match held.phase {
+            Phase::Up(_) => !there.contains(&(held.ip.address, held.link.index)),
+            // Even if it is there: a renewal that coincides with the deletion adds the address again.
+            Phase::Detached { .. } => true,
+            Phase::Probing { .. } | Phase::Stuck { .. } => false,
+        };
         let missing = self.held.iter().filter(|(_, held)| is_missing(held)).map(|(place, _)| place.clone());
         for place in missing.collect::<Vec<_>>() {
             self.restore_missing(&place, &links);
@@ -219,6 +225,10 @@ impl Worker {
 
     /// Restores a held address that is missing from its interface, or waits for the interface.
     fn restore_missing(&mut self, place: &Place, links: &[Link]) {
+        // A keeper that resumes after a long stall finds its addresses expired before it learns that the element is lost.
+        if !self.lifetimes.has_lease() {
+            return self.lapse(place, "this node's lease has expired");
+        }
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
         let previous = held.phase;
@@ -266,9 +276,9 @@ impl Worker {
     /// Adds the guard rules before the address, as a start does. No probe is needed, because the lease proves
     /// ownership.
     fn set_again(&mut self, place: &Place, link: &Link) -> Result<(), String> {
-        let Some((ip, label)) = self.held.get(place).map(|held| (held.ip.address, held.options.label.clone())) else {
-            return Ok(());
-        };
+        let Some(held) = self.held.get(place) else { return Ok(()) };
+        let floating = FloatingAddress { index: link.index, ..held.floating() };
+        let ip = floating.ip;
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());
         if let Some(seat) = next.addresses.get(&ip).copied() {
@@ -277,9 +287,10 @@ impl Worker {
         if next != self.shape {
             self.reshape(next).map_err(|e| format!("cannot guard the address on that interface: {e}"))?;
         }
-        match self.route.add_labelled_address(ip, link.index, label.as_deref()) {
-            Err(e) if e.refusal() != Some(Errno::EEXIST) => return Err(e.to_string()),
-            Ok(()) | Err(_) => {}
+        match self.lifetimes.add(&mut self.route, place, floating.clone()) {
+            Ok(()) => {}
+            Err(e) if e.refusal() == Some(Errno::EEXIST) => self.lifetimes.adopt(place, floating),
+            Err(e) => return Err(e.to_string()),
         }
         let now = self.now();
         if let Some(held) = self.held.get_mut(place) {

@@ -5,6 +5,7 @@
 //! descriptor is readable.
 //!
 //! - `renewer`: the thread that only maintains the lease element. `loss` explains why an element was lost.
+//! - `lifetimes`: the thread that renews the addresses' lifetimes, so that they expire without a keeper.
 //! - `worker`: the `poll` loop that does all other work, which is in `start`, `stop`, `repair` and `cleanup`.
 //! - `adopt`: adopts active addresses after an in-place upgrade.
 //! - `guard_lock`: allows only one keeper per machine to guard addresses.
@@ -30,6 +31,7 @@ mod conflicts;
 mod connections;
 mod guard_lock;
 mod interfaces;
+mod lifetimes;
 mod links;
 mod loss;
 mod own_macs;
@@ -118,7 +120,7 @@ pub struct Setup {
     pub clock: Clock,
     /// File for the record of addresses set, in the run directory.
     pub record: PathBuf,
-    /// Called first on the worker and renewer threads, with the thread's name. Use it to request SCHED_FIFO, which
+    /// Called first on the worker, renewer and lifetime threads, with the thread's name. Use it to request SCHED_FIFO, which
     /// threads do not inherit under SCHED_RESET_ON_FORK.
     pub on_thread: Arc<dyn Fn(&'static str) + Send + Sync>,
 }
@@ -218,11 +220,12 @@ impl IpError {
     }
 }
 
-/// The handle of the address worker. Dropping it stops the threads and leaves the lease element to expire.
+/// The handle of the address worker. Dropping it stops the threads, and leaves the lease element and the addresses to expire.
 pub struct IpWorker {
     orders: Option<SyncSender<Order>>,
     wake: Arc<EventFd>,
     renewer: renewer::Renewer,
+    lifetimes: lifetimes::Lifetimes,
     renewals: Arc<renewals::Renewals>,
     /// Not an order, which a full queue would drop.
     infrastructure: Arc<Mutex<Option<BTreeSet<IpAddr>>>>,
@@ -255,6 +258,14 @@ impl IpWorker {
                 move |loss| signal(losses.send(loss).is_ok(), &wake)
             }),
         )?;
+        let lifetimes = lifetimes::Lifetimes::start(
+            &setup,
+            Box::new({
+                // The worker reads the events that the renewals have caused.
+                let wake = Arc::clone(&wake);
+                move || signal(true, &wake)
+            }),
+        )?;
         let on_event = Box::new({
             let ready = Arc::clone(&ready);
             move |event| signal(event_sender.send(event).is_ok(), &ready)
@@ -268,7 +279,7 @@ impl IpWorker {
             infrastructure: Arc::clone(&infrastructure),
             wake: Arc::clone(&wake),
         };
-        let mut worker = worker::Worker::open(&setup, inboxes, renewer.caller(), on_event)?;
+        let mut worker = worker::Worker::open(&setup, inboxes, renewer.caller(), lifetimes.clone(), on_event)?;
         let on_thread = Arc::clone(&setup.on_thread);
         let thread = thread::Builder::new()
             .name("pkgctl-ip".into())
@@ -277,7 +288,17 @@ impl IpWorker {
                 worker.run();
             })
             .map_err(|e| IpError::thread(&e))?;
-        Ok(Self { orders: Some(orders), wake, renewer, renewals, infrastructure, events, ready, thread: Some(thread) })
+        Ok(Self {
+            orders: Some(orders),
+            wake,
+            renewer,
+            lifetimes,
+            renewals,
+            infrastructure,
+            events,
+            ready,
+            thread: Some(thread),
+        })
     }
 
     /// Queues an order without blocking.
@@ -288,6 +309,7 @@ impl IpWorker {
         match order {
             Order::SetLease(lease) => {
                 self.renewer.set_lease(lease);
+                self.lifetimes.set_lease(lease);
                 Ok(())
             }
             Order::Up { .. }

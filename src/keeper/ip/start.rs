@@ -14,7 +14,7 @@ use super::links::RestoreLimit;
 use super::worker::{Held, Phase, Worker, probe_failed};
 use crate::host::arp_ignore;
 use crate::host::netlink::nft::{Path, Seat};
-use crate::host::netlink::route::{Address, Link, host_prefix, no_interface_on};
+use crate::host::netlink::route::{Address, FloatingAddress, Link, no_interface_on};
 use crate::host::tap::{Hears, Tap};
 use crate::keeper_protocol::Place;
 use crate::package::IpResource;
@@ -122,18 +122,17 @@ impl Worker {
                 self.shape.addresses.len()
             ));
         }
-        let index = link.index;
         let sent = if vacated { PROBES.len() } else { 0 };
         let phase = Phase::Probing { sent, due: self.now() };
         let restores = RestoreLimit::default();
-        let label = options.label.clone();
         let held = Held { ip: ip.clone(), options, link, tap, phase, conflict_noted: None, conflict: None, restores };
+        let floating = held.floating();
         self.held.insert(place.clone(), held);
         if let Err(e) = self.reshape(next) {
             self.forget(place);
             return Err(format!("{} cannot be guarded: {e}; nothing was started", ip.address));
         }
-        if let Err(why) = self.add_address(ip, index, label.as_deref()) {
+        if let Err(why) = self.add_address(place, ip, floating) {
             self.remove_rules(place);
             self.forget(place);
             return Err(why);
@@ -229,8 +228,8 @@ impl Worker {
         Err(not_ours(&format!("{}/{}", found.ip, found.prefix), name))
     }
 
-    fn add_address(&mut self, ip: &IpResource, index: u32, label: Option<&str>) -> Result<(), String> {
-        let prefix = host_prefix(ip.address);
+    fn add_address(&mut self, place: &Place, ip: &IpResource, floating: FloatingAddress) -> Result<(), String> {
+        let prefix = floating.prefix;
         let was_recorded = self.record.lists(ip.address, prefix);
         self.record.add(ip.address, prefix).map_err(|e| {
             format!(
@@ -238,7 +237,7 @@ impl Worker {
                 ip.address
             )
         })?;
-        let added = self.route.add_labelled_address(ip.address, index, label);
+        let added = self.lifetimes.add(&mut self.route, place, floating);
         added.map_err(|e| {
             if !was_recorded {
                 let _ = self.record.remove(ip.address, prefix);

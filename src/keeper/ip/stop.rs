@@ -175,6 +175,7 @@ impl Worker {
     /// Deletes every instance of an address. Another process may have added it again, with a subnet prefix or on
     /// another interface, where it would outlive the lease unguarded. One on `lo` belongs to a real server of IPVS.
     fn delete(&mut self, place: &Place) -> Result<(), String> {
+        self.lifetimes.release(place);
         self.remove_source(place);
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let ip = held.ip.address;

@@ -19,6 +19,7 @@ use super::conflicts::{Conflict, ConflictWatch};
 use super::connections::Connections;
 use super::guard_lock::GuardLock;
 use super::interfaces::Interfaces;
+use super::lifetimes::Lifetimes;
 use super::links::RestoreLimit;
 use super::loss::{Cause, Loss};
 use super::own_macs::OwnMacs;
@@ -31,7 +32,7 @@ use crate::engine::HolderTime;
 use crate::host::netlink::NetlinkError;
 use crate::host::netlink::address_cache::AddressCache;
 use crate::host::netlink::nft::{BatchError, Nft, RulesetWatch, Shape};
-use crate::host::netlink::route::{Link, Route};
+use crate::host::netlink::route::{FloatingAddress, Link, Route, host_prefix};
 use crate::host::netlink::subnet::SubnetRoute;
 use crate::host::netlink::watch::RouteWatch;
 use crate::keeper_protocol::Place;
@@ -63,6 +64,7 @@ pub(super) struct Worker {
     pub addresses: AddressCache,
     pub nft: Nft,
     pub renewer: Caller,
+    pub lifetimes: Lifetimes,
     pub record: Record,
     pub closer: Closer,
     pub connections: Connections,
@@ -111,6 +113,12 @@ impl Held {
             Phase::Up(_) | Phase::Detached { .. } => true,
             Phase::Probing { .. } | Phase::Stuck { .. } => false,
         }
+    }
+
+    /// The address as it is configured on its interface.
+    pub fn floating(&self) -> FloatingAddress {
+        let ip = self.ip.address;
+        FloatingAddress { ip, prefix: host_prefix(ip), index: self.link.index, label: self.options.label.clone() }
     }
 
     /// The interface on which alone the address is unique, or 0 if it is unique on the whole node.
@@ -172,13 +180,14 @@ impl Worker {
         setup: &Setup,
         inboxes: Inboxes,
         renewer: Caller,
+        lifetimes: Lifetimes,
         on_event: Box<dyn Fn(IpEvent) + Send>,
     ) -> Result<Self, IpError> {
         let nft = Nft::open()?;
         let rules = RulesetWatch::open(&[nft.port(), renewer.port()])?;
         // Subscribe before listing, so that no change is missed.
         let mut route = Route::open()?;
-        let links = RouteWatch::open(&route)?;
+        let links = RouteWatch::open(&route, lifetimes.port())?;
         let interfaces = Interfaces::of(route.links()?);
         Ok(Self {
             clock: setup.clock.clone(),
@@ -201,6 +210,7 @@ impl Worker {
             nft,
             rules,
             renewer,
+            lifetimes,
             guard_lock: None,
             inboxes,
             on_event,
@@ -354,13 +364,10 @@ impl Worker {
     }
 
     fn check_links(&mut self) {
+        // Otherwise the cache's events would use kernel memory until the next start or stop.
+        self.addresses.read_events(&self.route);
         match self.links.changes() {
-            Ok(changes) if changes.is_empty() => {}
-            Ok(changes) => {
-                // Otherwise the cache's events would use kernel memory until the next start or stop.
-                self.addresses.read_events(&self.route);
-                self.links_changed(changes);
-            }
+            Ok(changes) => self.links_changed(changes),
             Err(e) => self.note(None, watch_failed(&e)),
         }
     }

@@ -5,6 +5,7 @@
 
 mod firewalls;
 mod keeper;
+mod lifetimes;
 mod nft_command;
 mod two_interfaces;
 
