@@ -104,8 +104,8 @@ pub struct Address {
 impl Address {
     /// Whether this is one of the node's own addresses in a subnet.
     pub(crate) fn is_own_in(&self, subnet: IpNet) -> bool {
-        // Kernels before 5.18 do not mark floating addresses, but those never have a subnet.
-        self.prefix < host_prefix(self.ip) && subnet.contains(&self.ip)
+        // Kernels before 5.18 do not mark floating addresses. There, one counts if it is the only one to show its subnet.
+        !self.ours && self.prefix < host_prefix(self.ip) && subnet.contains(&self.ip)
     }
 
     /// Whether the address is on `lo`, where pkgctl never adds one. A real server of IPVS has the floating address there.

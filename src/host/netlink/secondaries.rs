@@ -1,5 +1,5 @@
 //! Deletes a primary IPv4 address without its secondaries, which Linux deletes too unless `promote_secondaries` is set.
-//! Addresses from [`Route::add_address`] have no secondaries, but those from an earlier release or another program may.
+//! A host address has no secondaries, but a floating address with its real prefix length or a copy by another program may.
 
 use std::fs;
 use std::io;
@@ -23,6 +23,17 @@ pub enum StillThere {
     },
 }
 
+fn setting_of(device: &str) -> PathBuf {
+    PathBuf::from(format!("/proc/sys/net/ipv4/conf/{device}/promote_secondaries"))
+}
+
+/// Makes an interface keep its secondaries from now on, also when their primary expires.
+pub(crate) fn promote_secondaries(device: &str) -> io::Result<()> {
+    let path = setting_of(device);
+    // In a container, the file may be read-only.
+    if fs::read(&path)?.trim_ascii() == b"1" { Ok(()) } else { fs::write(path, "1") }
+}
+
 impl Route {
     /// Deletes only this address, if it exists. `all` lists the host's addresses, and `device` names the address's
     /// interface.
@@ -39,7 +50,7 @@ impl Route {
         if address.ip.is_ipv6() || !all.iter().any(shares_subnet) {
             return Ok(delete()?);
         }
-        let path = PathBuf::from(format!("/proc/sys/net/ipv4/conf/{device}/promote_secondaries"));
+        let path = setting_of(device);
         let fail = |why| StillThere::Others { ip: address.ip, path: path.display().to_string(), why };
         let before = fs::read(&path).map_err(fail)?;
         fs::write(&path, "1").map_err(fail)?;

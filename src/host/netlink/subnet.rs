@@ -1,4 +1,4 @@
-//! Subnet routes for floating addresses. The kernel adds none, because [`Route::add_address`] adds host addresses.
+//! Subnet routes for floating addresses. They are added without the one that the kernel would create.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

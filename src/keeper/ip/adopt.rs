@@ -38,8 +38,12 @@ impl Worker {
                 next.devices.insert(link.index, link.name.clone());
             }
             next.addresses.insert(ip.address, Seat { device: link.index, path: Path::Leased });
+            let has = |prefix| there.iter().any(|it| (it.ip, it.prefix, it.index) == (ip.address, prefix, link.index));
+            let host = host_prefix(ip.address);
+            let prefix = if !has(host) && has(ip.prefix) { ip.prefix } else { host };
             let mut held = Held {
                 ip,
+                prefix,
                 options,
                 link,
                 tap: None,

@@ -16,6 +16,7 @@ use super::worker::{Held, Phase, Worker};
 use crate::engine::HolderTime;
 use crate::host::netlink::nft::Seat;
 use crate::host::netlink::route::{Address, FloatingAddress, Link, host_prefix};
+use crate::host::netlink::secondaries::promote_secondaries;
 use crate::host::netlink::watch::Change;
 use crate::keeper_protocol::Place;
 use crate::maps::CollectMap;
@@ -208,6 +209,7 @@ impl Worker {
         for place in missing.collect::<Vec<_>>() {
             self.restore_missing(&place, &links);
         }
+        self.yield_subnets(&addresses);
         self.sync_subnet_routes(&addresses, None, true);
         self.restore_listed_routes();
         self.sources.refresh_at(self.clock.now());
@@ -279,6 +281,10 @@ impl Worker {
         let Some(held) = self.held.get(place) else { return Ok(()) };
         let floating = FloatingAddress { index: link.index, ..held.floating() };
         let ip = floating.ip;
+        if held.shows_subnet() {
+            // The interface may be a new one.
+            promote_secondaries(&link.name).map_err(|e| format!("cannot set promote_secondaries: {e}"))?;
+        }
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());
         if let Some(seat) = next.addresses.get(&ip).copied() {

@@ -10,6 +10,7 @@
 //! - `adopt`: adopts active addresses after an in-place upgrade.
 //! - `guard_lock`: allows only one keeper per machine to guard addresses.
 //! - `links`, `interfaces`: link and address events, and interface faults.
+//! - `prefixes`: the prefix length with which an address is configured.
 //! - `subnets`, `routes`: implicit subnet routes, and routes listed in the package.
 //! - `sources`, `source_table`: the routes that make an address the source for `source_for`.
 //! - `conflicts`, `own_macs`: detection of duplicate addresses.
@@ -18,7 +19,7 @@
 //! - `closer`, `connections`: background threads that close packet sockets and connections.
 //! - `record`: lists the added addresses for the next keeper.
 //!
-//! Addresses are /32 or /128, with a lower-priority subnet route, so deleting one removes no secondary addresses. IPv6
+//! Addresses are normally /32 or /128, with a lower-priority subnet route, so deleting one removes no other address. IPv6
 //! addresses are marked deprecated so that they are not chosen as a source. On Linux 5.18 and later they are tagged
 //! with IFA_PROTO, so that a new keeper can find leftovers.
 
@@ -35,6 +36,7 @@ mod lifetimes;
 mod links;
 mod loss;
 mod own_macs;
+mod prefixes;
 mod record;
 mod renewals;
 mod renewer;

@@ -58,12 +58,12 @@ impl Record {
         })
     }
 
-    /// Removes an address.
+    /// Removes an address, with every prefix length that it has had.
     ///
     /// # Errors
     /// The file cannot be written. This is harmless: the next keeper looks for an address that is gone.
-    pub fn remove(&mut self, ip: IpAddr, prefix: u8) -> io::Result<()> {
-        self.content.addresses.retain(|entry| *entry != (ip, prefix));
+    pub fn remove(&mut self, ip: IpAddr) -> io::Result<()> {
+        self.content.addresses.retain(|(listed, _)| *listed != ip);
         self.write()
     }
 
@@ -107,7 +107,7 @@ mod tests {
         fs::write(&path, serde_json::to_vec(&other_boot).unwrap()).unwrap();
         assert!(!Record::open(&path).lists(ip, 24));
 
-        record.remove(ip, 24).unwrap();
+        record.remove(ip).unwrap();
         assert!(!path.exists());
         fs::write(&path, b"not json").unwrap();
         assert!(!Record::open(&path).lists(ip, 24));

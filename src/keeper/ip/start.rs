@@ -11,6 +11,7 @@ use super::announcing::Announcing;
 use super::closer::Closer;
 use super::interfaces::{InterfaceFault, Interfaces};
 use super::links::RestoreLimit;
+use super::prefixes::choose_prefix;
 use super::worker::{Held, Phase, Worker, probe_failed};
 use crate::host::arp_ignore;
 use crate::host::netlink::nft::{Path, Seat};
@@ -125,7 +126,9 @@ impl Worker {
         let sent = if vacated { PROBES.len() } else { 0 };
         let phase = Phase::Probing { sent, due: self.now() };
         let restores = RestoreLimit::default();
-        let held = Held { ip: ip.clone(), options, link, tap, phase, conflict_noted: None, conflict: None, restores };
+        let prefix = choose_prefix(ip, &link, &others);
+        let held =
+            Held { ip: ip.clone(), prefix, options, link, tap, phase, conflict_noted: None, conflict: None, restores };
         let floating = held.floating();
         self.held.insert(place.clone(), held);
         if let Err(e) = self.reshape(next) {
@@ -240,7 +243,7 @@ impl Worker {
         let added = self.lifetimes.add(&mut self.route, place, floating);
         added.map_err(|e| {
             if !was_recorded {
-                let _ = self.record.remove(ip.address, prefix);
+                let _ = self.record.remove(ip.address);
             }
             let address = format!("{}/{prefix}", ip.address);
             let device = &ip.device;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::AddressAction;
 use super::worker::{Held, Phase, Worker};
 use crate::host::netlink::nft::{Path, Seat};
-use crate::host::netlink::route::{Address, host_prefix};
+use crate::host::netlink::route::Address;
 use crate::keeper_protocol::Place;
 
 /// How long a stop waits for connections to be closed. The address stays reachable meanwhile, subject to the lease.
@@ -127,7 +127,7 @@ impl Worker {
     fn clear(&mut self, place: &Place) {
         let ip = self.held.get(place).map(|held| held.ip.address);
         let ip = ip.filter(|ip| self.on_other_links(place, *ip).next().is_none());
-        if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip, host_prefix(ip))) {
+        if let Some(Err(e)) = ip.map(|ip| self.record.remove(ip)) {
             self.note(
                 Some(&place.package),
                 format!("cannot update the address record: {e}; check the free space in the runtime directory (normally /run/pkgctl)"),
@@ -135,7 +135,9 @@ impl Worker {
         }
         self.revoke_with_last();
         self.remove_rules(place);
-        self.forget(place);
+        if let Some(left) = self.held.remove(place).filter(Held::shows_subnet) {
+            self.pass_on_subnet(&left);
+        }
     }
 
     /// Revokes the element if only one address is held. Even if that fails, renewals stop and the element expires
@@ -151,7 +153,7 @@ impl Worker {
 
     /// Blocks and deletes an address.
     fn withdraw(&mut self, place: &Place) -> Result<(), String> {
-        let Some(ip) = self.held.get(place).map(|held| held.ip.clone()) else { return Ok(()) };
+        let Some((ip, prefix)) = self.held.get(place).map(|held| (held.ip.clone(), held.prefix)) else { return Ok(()) };
         // Delete it even if blocking fails, because it would otherwise keep responding after the lease expires.
         let blocked = self.block(place);
         self.delete(place).map_err(|e| {
@@ -166,7 +168,7 @@ impl Worker {
                 "{e}; {state}. The keeper keeps retrying; to remove the address manually, run: ip addr del {}/{} dev \
                  {}",
                 ip.address,
-                host_prefix(ip.address),
+                prefix,
                 ip.device
             )
         })
@@ -186,7 +188,7 @@ impl Worker {
             address.ip == ip && (address.index == index || !is_link_local) && !address.is_on_loopback()
         };
         let Ok(all) = self.addresses.list(&mut self.route) else {
-            return self.route.delete_address(ip, host_prefix(ip), index).map_err(|e| e.to_string());
+            return self.route.delete_address(ip, held.prefix, index).map_err(|e| e.to_string());
         };
         self.delete_listed_routes(place);
         self.sync_subnet_routes(&all, Some(place), false);

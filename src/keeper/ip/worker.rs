@@ -96,6 +96,8 @@ pub(super) struct Worker {
 pub(super) struct Held {
     /// Its device is always a name.
     pub ip: IpResource,
+    /// The prefix length on the interface: that of `ip`, or that of a host address.
+    pub prefix: u8,
     pub options: IpOptions,
     pub link: Link,
     /// The packet socket for probes and announcements; `None` where ARP and neighbour discovery are not used.
@@ -117,8 +119,13 @@ impl Held {
 
     /// The address as it is configured on its interface.
     pub fn floating(&self) -> FloatingAddress {
-        let ip = self.ip.address;
-        FloatingAddress { ip, prefix: host_prefix(ip), index: self.link.index, label: self.options.label.clone() }
+        let label = self.options.label.clone();
+        FloatingAddress { ip: self.ip.address, prefix: self.prefix, index: self.link.index, label }
+    }
+
+    /// Whether the address is configured with a subnet, and not as a host address.
+    pub fn shows_subnet(&self) -> bool {
+        self.prefix < host_prefix(self.ip.address)
     }
 
     /// The interface on which alone the address is unique, or 0 if it is unique on the whole node.

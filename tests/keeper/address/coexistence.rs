@@ -122,7 +122,7 @@ fn a_subnet_route_lasts_until_its_last_address_is_removed() {
 
             // The node's own address is the source whenever it exists.
             add_address(ip(own), prefix);
-            assert_eq!(source_to(client), Some(ip(own)));
+            until("the node's own address is the source", || source_to(client) == Some(ip(own)));
             delete_address(ip(own), prefix);
             assert_eq!(source_to(client), Some(ip(TWO[family].0)));
 
@@ -196,8 +196,8 @@ fn a_copy_of_an_address_does_not_outlast_it() {
     scene(|_| {
         promote(false);
         let mut b = Bench::leased();
-        delete_address(ip(OWN[0].0), OWN[0].1);
         let place = start(&mut b, "one", on_device(ONE[0].0, 24));
+        delete_address(ip(OWN[0].0), OWN[0].1);
         // An administrator also adds the address, which makes it the subnet's primary.
         add_address(ip(ONE[0].0), 24);
         add_address(ip(OWN[0].0), OWN[0].1);
@@ -277,5 +277,31 @@ fn a_real_servers_hidden_address_on_lo_allows_a_start_and_is_left_alone() {
         b.keeper = Keeper::start(&b.dir);
         assert!(Agent::attach(&mut b.keeper).welcome.clean);
         assert_eq!(ONE.map(|(address, _)| instances(address)), [["lo/32"], ["lo/128"]]);
+    });
+}
+
+#[test]
+fn one_address_has_its_real_prefix_while_the_node_has_none_in_the_subnet() {
+    scene(|scene| {
+        promote(false);
+        let (own, one, two, client) = (OWN[0].0, ONE[0].0, TWO[0].0, CLIENT[0]);
+        delete_address(ip(own), 24);
+        let mut b = Bench::leased();
+        let first = start(&mut b, "one", on_device(one, 24));
+        start(&mut b, "two", on_device(two, 24));
+        assert_eq!([one, two].map(instances), [["eth0/24"], ["eth0/32"]]);
+        ask::serve(ip(two));
+        let mut connection = scene.on_client(move || ask::by_established_tcp(ip(two)));
+
+        stop(&mut b, &first);
+        assert_eq!(source_to(client), Some(ip(two)));
+        until("the other address shows the subnet", || instances(two) == ["eth0/24"]);
+        assert_eq!(source_to(client), Some(ip(two)));
+        ask::await_answer("the connection continues", &mut connection);
+
+        add_address(ip(own), 24);
+        until("the node's own address shows the subnet", || instances(two) == ["eth0/32"]);
+        until("it is the source", || source_to(client) == Some(ip(own)));
+        ask::await_answer("the connection continues", &mut connection);
     });
 }

@@ -11,7 +11,7 @@ use pkgctl::package::Millis;
 use super::keeper::Keeper;
 use super::{TTL_MS, VIP4, VIP6, ip, node_has};
 use crate::ask::now;
-use crate::scene::{NODE, add_address, scene, until};
+use crate::scene::{DEVICE, NODE, add_address, delete_address, scene, until};
 
 /// RTNLGRP_IPV4_IFADDR and RTNLGRP_IPV6_IFADDR.
 const ADDRESS_EVENTS: [u32; 2] = [5, 9];
@@ -22,6 +22,11 @@ fn addresses_expire_within_ten_seconds_after_the_lease_of_a_dead_keeper_whose_gu
         let run = tempfile::tempdir().expect("a run directory");
         let mut keeper = Keeper::start(run.path());
         keeper.order(&format!("lease {TTL_MS}"));
+        // The first address becomes the primary of its subnet.
+        for of in ["all", DEVICE] {
+            std::fs::write(format!("/proc/sys/net/ipv4/conf/{of}/promote_secondaries"), "0").expect("the sysctl");
+        }
+        delete_address(ip(NODE[0]), 24);
         // Permanent, as 0.7.0 passes it on in an upgrade.
         let adopted = "10.0.0.101";
         add_address(ip(adopted), 32);
@@ -35,6 +40,7 @@ fn addresses_expire_within_ten_seconds_after_the_lease_of_a_dead_keeper_whose_gu
         });
         let t = keeper.freeze() + lease_length(Millis(TTL_MS));
         keeper.kill();
+        add_address(ip(NODE[0]), 24);
         Nft::open().expect("nftables").commit(&Shape::default().build()).expect("the guard is flushed");
         until("the addresses expire", || {
             let asked = now();
@@ -42,7 +48,7 @@ fn addresses_expire_within_ten_seconds_after_the_lease_of_a_dead_keeper_whose_gu
             assert!(!remains || asked < t + Duration::from_secs(10), "an address has outlasted the lease by 10 s");
             !remains
         });
-        assert!(NODE.into_iter().all(node_has));
+        assert!(NODE.into_iter().all(node_has), "a secondary address was deleted with its primary");
     });
 }
 
