@@ -26,9 +26,13 @@ impl Pair<'_> {
         sleep(3 * world.profile.ttl().duration()).await;
         let mut markers = Vec::new();
         for machine in self.members() {
-            let result = operator::confirm(world, machine, || true).await;
-            if !matches!(result, Some(Ok(_))) {
-                return Err(format!("{} did not take over: {result:?}", machine.name));
+            let fenced = || Some(state_of(machine)?.fenced.clone());
+            let before = fenced();
+            match operator::confirm(world, machine, || true).await {
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(format!("{} did not take over: {error}", machine.name)),
+                // The agent's restart can cut off the response. The command line then reads the outcome from the state too.
+                None => wait_for("a takeover", || fenced().is_some_and(|now| Some(now) != before)).await?,
             }
             self.serves(machine).await?;
             markers.push(own_write(machine).await?);
