@@ -198,7 +198,9 @@ fn errors_have_a_code_and_a_message_on_members_and_non_members() {
     assert!(founded.status == 200 && founded.json()["cluster"].as_str().is_some_and(|id| id.len() == 16));
     assert_eq!(founded.json()["node"], 1);
     let key = pkgctl::net::identity::PrivateKey::generate();
-    let wanted = json!({"request": key.request()}).to_string();
+    let without_role = json!({"request": key.request()}).to_string();
+    refused(&bench, "n1", "PUT /v1/cluster/clients/alice", without_role.as_bytes(), 400, "bad_request");
+    let wanted = json!({"request": key.request(), "grant": {"role": "viewer"}}).to_string();
     let issued = wait_until(PATIENCE, || {
         let issued = ask(&bench, "n1", "PUT /v1/cluster/clients/alice", wanted.as_bytes());
         (issued.status == 200).then(|| issued.json())

@@ -35,7 +35,9 @@ fn node_list_and_status_here_follow_an_owner_into_isolation() {
         assert_eq!(node["drained"].is_object(), node["name"] == "n3", "{list}");
         assert_eq!(node["maintenance"].is_object(), node["name"] == "n3", "{list}");
     }
-    expect(run(&bench, "n2", "node list"), 0, "drained, maintenance until");
+    expect(run(&bench, "n2", "node list"), 0, "drained, maintenance");
+    bench.ctl("n1", &["maintenance", "on", "--node", "n3", "--for", "1h"]);
+    expect(run(&bench, "n1", "node list"), 0, "drained, maintenance until");
     bench.ctl("n1", &["maintenance", "off", "--node", "n3"]);
 
     expect(run(&bench, "n1", "status web --here"), 0, "runs here (n1)");
