@@ -43,8 +43,10 @@ pub(super) fn register(state: &State, me: NodeId, nonce: Nonce, lease: &LeaseVie
     let mine = state.sessions.iter().rev().find(|(_, session)| session.node == me);
     let usable =
         mine.is_some_and(|(id, session)| session.nonce == nonce && !(lease.over && lease.session == Some(*id)));
+    // The log may have expired a session whose resources are still stopping, and a new one would confirm their stop.
+    let has_stopped = lease.session.is_none() || lease.over;
     let member = state.nodes.contains_key(&me);
-    (member && !usable).then(|| Command::Register {
+    (member && has_stopped && !usable).then(|| Command::Register {
         node: me,
         nonce,
         ttl: profile.ttl(),

@@ -216,3 +216,26 @@ fn a_bind_mount_follows_its_filesystem_through_an_update_a_move_and_a_keeper_cra
     bench.ctl("n3", &["halt", "testpkg1"]);
     assert!(pkgctl::host::block::is_free(Path::new(mounted.device.device())).unwrap());
 }
+
+#[lab]
+fn an_owner_that_returns_with_a_busy_mount_confirms_no_stop() {
+    let Some(mounted) = Mounted::make() else { return };
+    let bench = &mounted.bench;
+    let status = || bench.try_ctl("n3", &["status", "testpkg1"]).1;
+    let is_waiting = |status: &String| status.contains("waiting until n1 confirms its stop");
+    let squatter = mounted.occupy("n1");
+    bench.wait_for_all_nodes();
+    bench.lab.cut("n1", pkgctl::lab::Direction::Both).unwrap();
+    bench.until_observed("the failover waits", status, is_waiting);
+
+    bench.lab.heal("n1").unwrap();
+    // An agent that would register does so as soon as it has caught up.
+    for value in ["1", "2", "3", "4", "5"] {
+        bench.until("n1 commits changes", || bench.try_ctl("n1", &["kv", "set", "back", value]).0 == 0);
+    }
+    assert!(!bench.package()["events"].to_string().contains("n1 is back"), "{}", status());
+    assert!(is_waiting(&status()), "{}", status());
+
+    assert_eq!(mounted.run("n1", &format!("kill {squatter}")).code, Some(0));
+    bench.until("the package runs again", || bench.package()["view"]["state"] == "running");
+}
