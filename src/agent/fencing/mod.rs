@@ -18,7 +18,7 @@ use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
 use crate::engine::command::Entry;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::fence::levels::{attempt_limit, by_level, combine, unusable};
+use crate::engine::fence::levels::{attempt_limit, by_level, combine, reports_power, unusable};
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::{Command, LogIndex, NodeId, Reply, codec};
 use crate::package::{Millis, NodeName};
@@ -274,6 +274,16 @@ impl<P: Platform> Fencer<P> {
                 }
                 result
             }
+            FenceAsk::HasPower { node } => {
+                let Some((name, devices)) = self.devices(node) else {
+                    return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
+                };
+                let results = self.query(&devices, &name, FenceVerb::Status).await;
+                if reports_power(&devices, &results, &self.consensus.read(|state| state.distrusted_levels(node))) {
+                    return FenceSaid::Ran { code: CODE_ON, output: String::new() };
+                }
+                combine(&devices, FenceVerb::Status, results)
+            }
         }
     }
 
@@ -303,9 +313,9 @@ impl<P: Platform> Fencer<P> {
         }
         let at_most = match &ask {
             FenceAsk::Run { verb: FenceVerb::On, .. } => ON_MAX,
-            FenceAsk::Metadata { .. } | FenceAsk::Run { verb: FenceVerb::Status | FenceVerb::Monitor, .. } => {
-                QUERY_TIMEOUT
-            }
+            FenceAsk::Metadata { .. }
+            | FenceAsk::HasPower { .. }
+            | FenceAsk::Run { verb: FenceVerb::Status | FenceVerb::Monitor, .. } => QUERY_TIMEOUT,
         };
         let within = at_most.duration() + ANSWER_MARGIN;
         match self.call_agent(member, &AgentRequest::Fence(ask), within).await {

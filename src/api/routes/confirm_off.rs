@@ -6,9 +6,9 @@ use futures::future::join_all;
 
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::fence::call::{CODE_ON, FenceAsk, FenceSaid, FenceVerb};
+use crate::engine::fence::call::{CODE_ON, FenceAsk, FenceSaid};
 use crate::engine::standalone::Former;
-use crate::engine::{NodeId, State};
+use crate::engine::{Feature, NodeId, State};
 use crate::package::NodeName;
 
 /// Fails if `node` still responds.
@@ -25,10 +25,13 @@ pub(super) async fn check_device<D: Backend>(backend: &D, node: NodeId) -> Resul
     // Without quorum, the state can show members as up that are not, so this node is asked first.
     let me = backend.local().node;
     let mut askers = vec![me];
-    backend
-        .read(|state| askers.extend(state.sessions.values().map(|it| it.node).filter(|id| *id != me && *id != node)));
+    backend.read(|state| {
+        if state.supports(Feature::ConfirmedTakeovers) {
+            askers.extend(state.sessions.values().map(|session| session.node).filter(|id| *id != me && *id != node));
+        }
+    });
     for asker in askers {
-        match backend.fence_ask(asker, FenceAsk::Run { node, verb: FenceVerb::Status }).await {
+        match backend.fence_ask(asker, FenceAsk::HasPower { node }).await {
             FenceSaid::Absent => {}
             FenceSaid::Ran { code: CODE_ON, .. } => {
                 let name = backend.read(|state| state.name_of(node));

@@ -44,6 +44,8 @@ pub enum FenceAsk {
     },
     /// Runs an action on a node's fence device.
     Run { node: NodeId, verb: FenceVerb },
+    /// Like a status query, but devices that fail do not hide those that report power. Requires level 8.
+    HasPower { node: NodeId },
 }
 
 /// The result of running a fence agent.

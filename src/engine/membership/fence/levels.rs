@@ -1,5 +1,7 @@
 //! Several fence devices for one node. All devices of a level must succeed, and levels are tried in ascending order.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::FenceDevice;
@@ -105,6 +107,15 @@ pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: V
     FenceSaid::Ran { code: CODE_ON, output: off.collect::<Vec<_>>().join(", ") }
 }
 
+/// Whether a device reports that the node is on, and no level that is trusted contradicts it.
+pub(crate) fn reports_power(devices: &[LeveledDevice], results: &[FenceSaid], distrusted: &BTreeSet<u8>) -> bool {
+    let says = |result: &FenceSaid, code| result.expect(FenceVerb::Status.word(), code).is_ok();
+    let is_off =
+        |level: u8| devices.iter().zip(results).all(|(one, result)| one.level != level || says(result, CODE_OFF));
+    results.iter().any(|result| says(result, CODE_ON))
+        && !devices.iter().any(|one| !distrusted.contains(&one.level) && is_off(one.level))
+}
+
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
@@ -128,6 +139,16 @@ mod tests {
         assert_eq!(status([0, 2, 0]), FenceSaid::Ran { code: 0, output: "device 2 is off".to_owned() });
         assert_matches!(status([1, 2, 2]), FenceSaid::Ran { code: CODE_OFF, .. });
         assert_eq!(status([0, 2, 1]), FenceSaid::Failed { why: "device 3: 'status' exited with code 1".to_owned() });
+    }
+
+    #[test]
+    fn a_failing_device_does_not_hide_one_that_reports_power() {
+        let has_power = |codes: [i32; 3], distrusted: &[u8]| {
+            let results = codes.map(|code| FenceSaid::Ran { code, output: String::new() });
+            reports_power(&devices(&[1, 2, 2]), &results, &distrusted.iter().copied().collect())
+        };
+        assert!(has_power([0, 1, 1], &[]) && has_power([1, 0, 2], &[]) && has_power([2, 0, 0], &[1]));
+        assert!(!has_power([1, 1, 1], &[]) && !has_power([0, 2, 2], &[]));
     }
 
     #[test]
