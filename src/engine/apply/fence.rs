@@ -240,10 +240,19 @@ pub(super) fn await_fencing(step: &mut Step, node: NodeId, session: SessionId, p
 /// Ends a wait that has a limit. The old owner still owes the stop.
 pub(super) fn end_stop_wait(step: &mut Step, package: &PackageName, session: SessionId) -> Reply {
     let awaiting = step.state.awaiting.get(package).filter(|awaiting| awaiting.session == session);
-    let Some(&Awaiting { node, limit: Some(limit), .. }) = awaiting else { return Reply::Already };
+    let Some(&awaiting) = awaiting else { return Reply::Already };
+    let Some(limit) = step.state.wait_limit(&awaiting) else { return Reply::Already };
+    let node = awaiting.node;
     let why = format!("{} has had {limit} to stop the service", step.state.name_of(node));
     unblock(step, node, vec![package.clone()], &why);
     Reply::Done
+}
+
+/// An operator has verified that the service is stopped on `node`, which is all that a wait with a limit is for.
+pub(super) fn service_is_stopped(step: &mut Step, package: &PackageName, node: NodeId, why: &str) {
+    if step.state.awaiting.get(package).is_some_and(|awaiting| awaiting.node == node && awaiting.limit.is_some()) {
+        unblock(step, node, vec![package.clone()], why);
+    }
 }
 
 /// Unblocks the packages that wait for the node's sessions older than `before`, which are known to have stopped.

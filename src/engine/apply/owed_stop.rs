@@ -25,6 +25,7 @@ pub(super) fn report(
         (Some(OwedStop::Unconfirmed | OwedStop::Failed(_)), Some(OwedStop::Waived)) => {
             let why = format!("{} has confirmed that the service is stopped on {name}", step.by);
             waive(step, package, node, &why);
+            super::fence::service_is_stopped(step, package, node, &why);
         }
         _ => return Ok(Reply::Already),
     }

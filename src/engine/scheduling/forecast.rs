@@ -248,11 +248,11 @@ impl Simulation {
         let ends: Vec<Command> = limited
             .map(|(package, awaiting)| Command::EndStopWait { package: package.clone(), session: awaiting.session })
             .collect();
-        let mut any = false;
+        let waits = self.state.awaiting.len();
         for end in ends {
-            any |= self.apply(end).is_ok();
+            let _ = self.apply(end);
         }
-        any
+        self.state.awaiting.len() < waits
     }
 
     /// Reports packages as running if a dependent or a switchover waits for them. Returns whether there were any.

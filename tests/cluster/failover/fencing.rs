@@ -302,6 +302,8 @@ fn unprotected_storage_waits_for_an_owner_without_a_fence_device_unless_the_risk
     until_printed("status testpkg1", "because it has no fence device");
     until_notified(&bench, "pkgctl fence confirm n1");
     assert_eq!(pid(&bench, "n2", "1001"), None);
+    expect(ctl("halt testpkg1"), 1, "pkgctl fence confirm n1");
+    expect(ctl("run testpkg1 --no-wait"), 0, "");
     expect(ctl("fence confirm n1"), 0, "confirmed");
     bench.until("n2 takes over", || pid(&bench, "n2", "1001").is_some());
 

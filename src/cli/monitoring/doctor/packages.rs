@@ -8,8 +8,8 @@ use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::marker::Marker;
 use crate::engine::replication::{ReplicaStatus, ReplicaView, Warning};
 use crate::engine::view::PackageView;
-use crate::package::NodeName;
 use crate::package::kind::Guarantee;
+use crate::package::{NodeName, PackageName};
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -58,6 +58,9 @@ fn standbys(survey: &Survey) -> Vec<Finding> {
     for (lost, loss) in survey.losses.iter().filter(|(_, loss)| loss.forecast.majority || can_take_over) {
         for stranded in loss.forecast.packages.iter().filter(|package| package.to.is_none()) {
             let name = &stranded.package;
+            if needs_operator(survey, name) {
+                continue;
+            }
             let message = format!("'{name}' would run nowhere if {lost} failed: {}", stranded.why);
             if loss.outranked.contains(name) {
                 let remedy = "this follows from its `apart_from` and `priority`; add a node if it must keep running";
@@ -150,13 +153,16 @@ fn copy_warnings(copy: &ReplicaView) -> Vec<Finding> {
     copy.warnings.iter().cloned().chain(copy.slot_warning()).chain(restart).map(finding).collect()
 }
 
+/// Whether the agent reports that a failover of the package would wait for an operator.
+fn needs_operator(survey: &Survey, package: &PackageName) -> bool {
+    let mut findings = survey.findings.iter();
+    findings.any(|finding| finding.kind == FindingKind::ManualFailover && finding.subject.packages.contains(package))
+}
+
 /// Resources that lease expiry does not stop, on nodes that cannot be fenced.
 fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
     // The agent reports a failover that would wait. It starts nothing while the old owner may be active.
-    let waits = |finding: &Finding| {
-        finding.kind == FindingKind::ManualFailover && finding.subject.packages.contains(&view.name)
-    };
-    if survey.findings.iter().any(waits) {
+    if needs_operator(survey, &view.name) {
         return None;
     }
     let weak =

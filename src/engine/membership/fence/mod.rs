@@ -253,7 +253,7 @@ impl State {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);
         let confirm = format!("if you have verified that {node} is off, run `pkgctl fence confirm {node}`");
-        if let Some(limit) = awaiting.limit {
+        if let Some(limit) = self.wait_limit(awaiting) {
             return Some(format!("waiting up to {limit} for {node} to stop the service; {confirm}"));
         }
         if self.supports(Feature::ConfirmedTakeovers) && !self.fence_devices.contains_key(&awaiting.node) {

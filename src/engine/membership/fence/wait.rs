@@ -1,5 +1,6 @@
 //! What the next owner waits for when a lease has expired that does not stop all of a package's resources.
 
+use super::Awaiting;
 use crate::engine::containment::HazardClass;
 use crate::engine::state::PackageEntry;
 use crate::engine::{Feature, NodeId, SessionId, State};
@@ -37,6 +38,11 @@ impl State {
             return Some(TakeoverWait::Confirmation);
         }
         self.stop_time(entry, node).map(TakeoverWait::Stop)
+    }
+
+    /// The limit of a wait for a stop. A fence device that was added meanwhile lifts it.
+    pub(crate) fn wait_limit(&self, awaiting: &Awaiting) -> Option<Millis> {
+        if self.fence_devices.contains_key(&awaiting.node) { None } else { awaiting.limit }
     }
 
     /// Writable storage that only the old owner's stop protects. During an update, the owner may run the previous definition.

@@ -8,7 +8,7 @@ use super::problems::{unserved, with_pending_kill};
 use crate::engine::reason::Reason;
 use crate::engine::replication::Group;
 use crate::engine::state::{Desired, Eligibility, Ownership, PackageEntry, Phase, PhaseReport, ResourceState};
-use crate::engine::{State, Token, WallMillis, dependencies};
+use crate::engine::{Feature, State, Token, WallMillis, dependencies};
 
 /// A package's state, and since when and why it is in it.
 pub(super) struct Condition {
@@ -193,6 +193,12 @@ fn halted(state: &State, entry: &PackageEntry) -> Condition {
     let unconfirmed = state.unconfirmed_stops(&entry.definition.name);
     if !unconfirmed.is_empty() {
         return Condition { word: StateWord::Held, since, reason: unconfirmed.join("; ") };
+    }
+    // The former owner may still have the storage mounted.
+    if state.supports(Feature::ConfirmedTakeovers)
+        && let Some(reason) = state.fence_wait(&entry.definition.name)
+    {
+        return Condition { word: StateWord::Held, since, reason };
     }
     if let Some(cause) = &entry.halted {
         return Condition { word: StateWord::Halted, since: since.max(Some(cause.since)), reason: cause.why.clone() };

@@ -60,7 +60,7 @@ pub(super) fn end_directives(state: &State, seen: &Observations, plan: &mut Plan
 /// Lets the packages start whose former owners have had their time to stop them.
 pub(super) fn end_stop_waits(state: &State, seen: &Observations, plan: &mut Plan) {
     for (package, awaiting) in &state.awaiting {
-        if let Some(limit) = awaiting.limit
+        if let Some(limit) = state.wait_limit(awaiting)
             && is_over(limit, awaiting.since, seen.wall)
         {
             let command = Command::EndStopWait { package: package.clone(), session: awaiting.session };
