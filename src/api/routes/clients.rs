@@ -14,7 +14,7 @@ use crate::api::failure::ApiError;
 use crate::api::types::credentials::{CertificateIssued, GrantRequest, Revoked, UserView};
 use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
 use crate::engine::credentials::{CredentialChange, UserCertificate};
-use crate::engine::operator::{ClientName, Operator};
+use crate::engine::operator::{ClientName, Grant, Operator, Role};
 use crate::engine::state::Cluster;
 use crate::engine::{Command, Feature, Rejected, WallMillis};
 use crate::net::identity::credentials::CertificateFacts;
@@ -51,7 +51,7 @@ pub(super) async fn issue<D: Backend>(
     if current.is_none() && asked.grant.is_none() && !options.replace {
         return Err(ApiError::bad_request(format!("{name} is a new user, and needs a 'grant'; nothing was changed")));
     }
-    let grant = asked.grant.and_then(|grant| grant.resolve(current.as_ref()));
+    let grant = asked.grant.map_or(Ok(None), |request| new_grant(request, current.as_ref()))?;
     let valid_s = match options.valid_s {
         Some(seconds) => Some(u64::from(seconds.get())),
         None if options.permanent => None,
@@ -83,6 +83,21 @@ pub(super) async fn issue<D: Backend>(
     Ok(Json(CertificateIssued { issued, expires, replaced: options.replace, warnings }))
 }
 
+/// The new permissions of a user who has `current`. None if they stay as they are.
+fn new_grant(
+    GrantRequest { role, packages }: GrantRequest,
+    current: Option<&Grant>,
+) -> Result<Option<Grant>, ApiError> {
+    match (current.map(|grant| grant.role), packages) {
+        (Some(current), None) if current == role => Ok(None),
+        // The viewer may have been an operator of only some packages.
+        (Some(Role::Viewer), None) if role == Role::Operator => Err(ApiError::bad_request(
+            "a viewer becomes an operator only with --packages or --all-packages; nothing was changed",
+        )),
+        (_, packages) => Ok(Some(Grant { role, packages: packages.unwrap_or_default(), no_packages: false })),
+    }
+}
+
 pub(super) fn current_cluster(state: &crate::engine::State) -> Result<Cluster, BackendError> {
     let unknown = "this node has not received the cluster state yet; try again in a moment";
     state.cluster.clone().ok_or_else(|| BackendError::Unavailable(unknown.to_owned()))
@@ -100,7 +115,7 @@ pub async fn set_role<D: Backend>(
     let Some(current) = backend.read(|state| state.operators.get(&name).map(|operator| operator.grant.clone())) else {
         return Err(Rejected::NoSuchOperator { name }.into());
     };
-    change(&backend, Command::AdmitOperator { name, grant: request.resolve(Some(&current)) }, by).await
+    change(&backend, Command::AdmitOperator { name, grant: new_grant(request, Some(&current))? }, by).await
 }
 
 /// `DELETE /v1/cluster/clients/NAME`.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Changed, ClientIssued, ClientView};
 use crate::engine::WallMillis;
 use crate::engine::operator::ClientName;
-use crate::engine::operator::{Grant, Role};
+use crate::engine::operator::Role;
 use crate::package::{NodeName, PackageName};
 
 /// What remains on the disk of a node after its removal.
@@ -105,14 +105,4 @@ pub struct GrantRequest {
     /// Empty means all. If omitted, a user whose role does not change keeps the packages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packages: Option<BTreeSet<PackageName>>,
-}
-
-impl GrantRequest {
-    /// The new permissions of a user who has `current`. None if they stay as they are.
-    pub(crate) fn resolve(self, current: Option<&Grant>) -> Option<Grant> {
-        if self.packages.is_none() && current.is_some_and(|current| current.role == self.role) {
-            return None;
-        }
-        Some(Grant { role: self.role, packages: self.packages.unwrap_or_default(), no_packages: false })
-    }
 }

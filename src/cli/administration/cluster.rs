@@ -150,7 +150,8 @@ fn read_token(out: &Out) -> Result<String, Failed> {
         input.read_to_string(&mut text)
     };
     read.map_err(|e| Failed::usage(format!("cannot read the join token from standard input: {e}")))?;
-    // The output of `cluster token` continues with a sentence.
+    // pkgctl prints a token after a command, or before a sentence.
+    let text = text.find(TOKEN_PREFIX).map_or(text.as_str(), |start| &text[start..]);
     let token: String = text.lines().map(str::trim).take_while(|line| !line.contains(' ')).collect();
     if token.is_empty() {
         return Err(

@@ -88,6 +88,8 @@ fn nothing_widens_a_users_access_by_omission() {
     expect(run(&bench, "n1", "cluster clients"), 0, "operator of no package");
     assert_eq!([halt("web"), halt("payroll")], [4, 4]);
 
+    expect(run(&bench, "n1", "cluster role alice viewer"), 0, "viewer");
+    expect(run(&bench, "n1", "cluster role alice operator"), 2, "--all-packages");
     issue(&bench, "fifth", "alice --role operator --all-packages --valid-for never");
     assert_eq!([halt("web"), halt("payroll")], [0, 0]);
     assert!(user()["expires"].is_null());
