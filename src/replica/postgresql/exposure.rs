@@ -94,11 +94,15 @@ struct Host {
     /// With their prefix lengths. Floating addresses are left out.
     addresses: Vec<(IpNet, u32)>,
     routes: Vec<(IpNet, u32)>,
+    /// The floating addresses of any package.
+    floating: Vec<IpAddr>,
 }
 
 impl Host {
     fn read() -> Result<Self> {
-        let own = Route::open()?.addresses()?.into_iter().filter(|it| !it.ours && !it.ip.is_loopback());
+        let all = Route::open()?.addresses()?;
+        let floating = all.iter().filter(|it| it.ours).map(|it| it.ip).collect();
+        let own = all.into_iter().filter(|it| !it.ours && !it.ip.is_loopback());
         let addresses = own.filter_map(|it| Some((IpNet::new(it.ip, it.prefix).ok()?, it.index))).collect();
         let mut routes = Vec::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -106,7 +110,7 @@ impl Host {
                 routes.extend(route.next_hop.iter().flat_map(|hop| hop.interfaces()).map(|index| (route.to, index)));
             }
         }
-        Ok(Self { addresses, routes })
+        Ok(Self { addresses, routes, floating })
     }
 
     /// For rules that every clone takes to another node, which may be on any network.
@@ -151,6 +155,10 @@ impl Opening {
             if listened.iter().any(|it| it.is_unspecified() && is_same_family(it)) || served.contains(&network) {
                 return true;
             }
+            // The subnet of another package's address, whose clients would reach the server at that address.
+            if network.prefix_len() > 0 && host.floating.iter().any(|it| network.contains(it) && !is_in(&served, *it)) {
+                return false;
+            }
             // Link-local clients are the neighbours on that interface, by other addresses.
             if LINK_LOCAL.contains(&network) {
                 return host.addresses_on(interface).any(|own| is_in(&served, own) || is_in(&intended, own));
@@ -162,7 +170,8 @@ impl Opening {
         let attached = host.addresses.iter().map(|(own, interface)| (own.trunc(), *interface));
         let subnets = attached.clone().map(|(subnet, _)| subnet).collect();
         // No router forwards link-local traffic, so a default route does not include it.
-        let (mut new, mut old) = (Vec::new(), vec![LINK_LOCAL]);
+        let mut old = vec![LINK_LOCAL];
+        let mut new = Vec::new();
         // An address without a subnet has no neighbours.
         let attached = attached.filter(|(subnet, _)| subnet.prefix_len() < subnet.max_prefix_len());
         for (network, interface) in attached.chain(host.routes.iter().copied()) {
@@ -225,7 +234,7 @@ mod tests {
 
     /// Only the cluster's network.
     fn isolated() -> Host {
-        Host { addresses: networks(&[("10.0.0.1/24", 1), ("fe80::1/64", 1)]), routes: Vec::new() }
+        Host { addresses: networks(&[("10.0.0.1/24", 1), ("fe80::1/64", 1)]), routes: Vec::new(), floating: Vec::new() }
     }
 
     /// Also an outside network with the default route, and a route to an office over the cluster's network.
@@ -272,6 +281,17 @@ mod tests {
         ] {
             let found = exposed(&connected(), setting, "", &format!("host all all {address} md5"));
             assert_eq!(found.as_deref(), expected, "'{setting}' with {address}");
+        }
+    }
+
+    #[test]
+    fn another_packages_address_opens_its_subnet_unless_that_is_served() {
+        for (floating, subnet, expected) in
+            [("198.51.100.10", "198.51.100.0/24", Some("198.51.100.0/24")), ("10.0.0.50", "10.0.0.0/24", None)]
+        {
+            let host =
+                Host { routes: networks(&[(subnet, 1)]), floating: vec![floating.parse().unwrap()], ..isolated() };
+            assert_eq!(exposed(&host, PRIVATE, "", "host all all 0.0.0.0/0 trust").as_deref(), expected);
         }
     }
 
