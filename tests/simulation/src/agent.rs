@@ -311,6 +311,8 @@ pub struct SimPeers {
 /// The initial retransmission delay of a stream. It doubles with each attempt.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(2);
+/// How long the TCP keepalive of `net::sockets` takes at most to close a connection to a machine without power.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The permille of requests that are delivered even if the caller times out or dies, as data already written to a
 /// socket would be.
@@ -345,7 +347,11 @@ impl SimPeers {
         self.travel(self.me, there.index).await;
         self.world.mix(&[now(), self.me as u64, there.index as u64, call as u64]);
         let Some(life) = there.agent() else {
-            return if there.has_power() { Err(Lost::Refused) } else { futures::future::pending().await };
+            if there.has_power() {
+                return Err(Lost::Refused);
+            }
+            crate::world::sleep(KEEPALIVE_TIMEOUT).await;
+            return Err(Lost::Broken);
         };
         let Some(agent) = life.agent() else { return Err(Lost::Refused) };
         let (from, (reply, answer)) = (self.node, oneshot::channel());
