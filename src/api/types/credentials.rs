@@ -1,15 +1,13 @@
 //! Join tokens, users' certificates and the rotation of the CA.
 
-use std::path::PathBuf;
-
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Changed, ClientIssued, ClientView};
 use crate::engine::WallMillis;
-use crate::engine::operator::ClientName;
-use crate::engine::operator::Role;
+use crate::engine::operator::{ClientName, Role};
 use crate::package::{NodeName, PackageName};
 
 /// What remains on the disk of a node after its removal.

@@ -19,8 +19,7 @@ use crate::engine::maintenance::Scope;
 use crate::engine::operator::{ClientName, Grant};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
-#[doc(hidden)]
-pub use crate::engine::two_node::FencingChoices;
+use crate::engine::two_node::FencingChoices;
 use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName};
 

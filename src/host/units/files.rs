@@ -77,8 +77,10 @@ fn alias_targets(search_path: &[PathBuf]) -> BTreeMap<String, Option<String>> {
     let target_name = |link: &Path| {
         let target = link.parent()?.join(fs::read_link(link).ok()?);
         // A link that leaves the search path is a unit of its own, or masks one.
-        let is_alias = roots.contains(&target.parent()?.canonicalize().ok()?);
-        target.file_name()?.to_str().filter(|_| is_alias).map(str::to_owned)
+        if !roots.contains(&target.parent()?.canonicalize().ok()?) {
+            return None;
+        }
+        target.file_name()?.to_str().map(str::to_owned)
     };
     let mut targets = BTreeMap::new();
     for entry in roots.iter().flat_map(fs::read_dir).flatten().flatten() {

@@ -181,7 +181,7 @@ impl Instance {
             ]
             .concat(),
             notify: notify::read(file, directive, Some(priority), all, imported),
-            tracked_interface: interface.filter(|_| untracked.is_none()).map(str::to_owned),
+            tracked_interface: if untracked.is_some() { None } else { interface.map(str::to_owned) },
             routes: routes.collect(),
             preempts: (!stays).then(delay),
             peers: peers.map(str::to_owned).collect(),
