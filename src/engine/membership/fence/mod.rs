@@ -220,8 +220,12 @@ impl State {
             let was = self.was_unenforced.get(package) == Some(&entry.last_token);
             was || entry.definition.unenforced().is_some() || self.is_uncontained(package, node)
         });
-        let fenced = self.fenced.get(&node).is_some_and(|begun| begun.0 > session.0);
-        unenforced && self.fence_devices.contains_key(&node) && !fenced
+        unenforced && self.fence_devices.contains_key(&node) && !self.was_fenced_after(node, session)
+    }
+
+    /// Whether the node was fenced or confirmed off after this session began.
+    fn was_fenced_after(&self, node: NodeId, session: SessionId) -> bool {
+        self.fenced.get(&node).is_some_and(|begun| begun.0 > session.0)
     }
 
     /// The nodes that are to be fenced: packages wait for it, or an operator ordered it.

@@ -29,8 +29,7 @@ impl State {
         if self.must_fence(package, node, session) {
             return Some(TakeoverWait::Fencing);
         }
-        let is_off = self.fenced.get(&node).is_some_and(|begun| begun.0 > session.0);
-        if is_off || !self.supports(Feature::ConfirmedTakeovers) {
+        if self.was_fenced_after(node, session) || !self.supports(Feature::ConfirmedTakeovers) {
             return None;
         }
         let entry = self.packages.get(package)?;
