@@ -10,7 +10,7 @@ use crate::engine::occupancy::Load;
 use crate::engine::placement::{Obstacle, no_link, no_ping, stays, unreached};
 use crate::engine::planner::Draft;
 use crate::engine::reason::Reason;
-use crate::engine::state::{PackageEntry, State};
+use crate::engine::state::{Eligibility, PackageEntry, State};
 use crate::package::{NodeName, PackageName};
 
 /// Why a package has to leave its owner. If several apply, the first one counts.
@@ -88,6 +88,11 @@ fn package_unreachable(state: &State, entry: &PackageEntry, owner: NodeId) -> Op
 
 /// Why a package has to leave for the sake of a companion's clients.
 fn companion_unreachable(state: &State, companion: &PackageEntry, owner: NodeId) -> Option<String> {
+    // `pkgctl stop` of a companion also stops its every-node resources, but says nothing about the base.
+    let eligibility = state.nodes.get(&owner).and_then(|node| companion.eligibility.get(&node.name));
+    if matches!(eligibility, Some(Eligibility::Withdrawn { .. })) {
+        return None;
+    }
     // An update of a companion may be its repair. It reaches the owner last, so a healthy standby is no reason to stop the base.
     if is_in_transition(state, companion, owner) || awaits_update(state, companion, owner) {
         return network_fault(state, companion, owner);
