@@ -137,7 +137,7 @@ pub(super) fn remove_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rej
     if remaining_voters(step.state, id).next().is_none() {
         return Err(Rejected::LastVoter { name: name.clone() });
     }
-    super::replication::check_removal(step.state, id)?;
+    super::replication::check_removal(step.state, id).map_err(super::replication::refused)?;
     // A node that is down owns nothing, and removing it cannot cost quorum.
     if step.state.sessions.values().any(|session| session.node == id) {
         check_packages_can_move(step.state, id, name)?;

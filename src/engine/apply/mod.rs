@@ -54,6 +54,7 @@ use std::collections::BTreeSet;
 
 pub use self::cluster::removal_waits_for_nobody;
 pub(crate) use self::definition::check_same_database;
+pub use self::replication::check_removal;
 use self::step::Step;
 pub(crate) use self::step::{clip, matches_clipped};
 pub(crate) use self::two_node::{PeerOff, check_two_node, take_over};

@@ -91,7 +91,7 @@ pub(super) fn change(
     Ok(Reply::Done)
 }
 
-fn refused(why: String) -> Rejected {
+pub(super) fn refused(why: String) -> Rejected {
     Rejected::Replication { why }
 }
 
@@ -426,11 +426,12 @@ pub(super) fn check_stop(state: &State, package: &PackageName, node: &NodeName) 
 }
 
 /// Refuses to remove a node that has the last in-sync copy of any package.
-pub(super) fn check_removal(state: &State, node: NodeId) -> Result<(), Rejected> {
+///
+/// # Errors
+/// Names the package and the remedy.
+pub fn check_removal(state: &State, node: NodeId) -> Result<(), String> {
     let mut groups = state.packages.values().filter_map(|entry| Group::of(state, entry));
-    groups
-        .try_for_each(|group| check_last_copy(group, |other| other != node && !state.leaving.contains(&other)))
-        .map_err(refused)
+    groups.try_for_each(|group| check_last_copy(group, |other| other != node && !state.leaving.contains(&other)))
 }
 
 /// R10.

@@ -6,6 +6,7 @@ use super::standalone::gone_standalone;
 use super::*;
 use crate::engine::VoterTime;
 use crate::engine::everywhere::{LocalHealth, LocalReport};
+use crate::engine::planner::{Observations, plan};
 use crate::engine::replication::{
     Binding, Change, Content, CopyId, CopyReport, Follower, Group, Monitor, Observation, Password, Positions, Role,
     orders, promotion_blocker,
@@ -470,4 +471,17 @@ fn only_an_operator_has_an_adopted_copy_overwritten_before_its_admission() {
         commit(&mut log, change);
     }
     assert!(proposes_rebuild(&log));
+}
+
+#[test]
+fn a_removal_waits_if_the_other_copy_fails_after_it_was_accepted() {
+    let (mut log, token) = Log::with_replica(crate::engine::Level::EIGHTH);
+    let (leaving, other) = (log.nodes[0], log.nodes[1]);
+    log.release(0, token, ReleaseOutcome::Stopped);
+    log.state.leaving.insert(leaving);
+    let waits = |log: &Log| plan(&log.state, &Observations::default()).waits.map_or_default(|waits| waits.why);
+    assert!(!waits(&log).contains("only current data"), "{}", waits(&log));
+    log.say(log.change(Change::Drop { node: other, is_unfit: true, why: String::new() }));
+    let why = waits(&log);
+    assert!(why.contains("the only current data of 'p1' is on n1") && why.contains("remove n1 --undo"), "{why}");
 }

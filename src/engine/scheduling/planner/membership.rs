@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 
 use super::{ChangeStep, Decision, Observations, Plan, Step, Waits};
+use crate::engine::apply::check_removal;
 use crate::engine::lease::may_add;
 use crate::engine::preflight::targets;
 use crate::engine::state::{Desired, Phase};
@@ -100,7 +101,11 @@ fn draining(state: &State, seen: &Observations) -> Option<Waits> {
         };
         state.waiting_for(*node).into_iter().map(why)
     });
-    let why = owned.chain(fenced).join("; ");
+    let last_copies = state.leaving.iter().filter_map(|node| {
+        let why = check_removal(state, *node).err()?;
+        Some(format!("{why}; to keep the node, run `pkgctl cluster remove {} --undo`", state.name_of(*node)))
+    });
+    let why = owned.chain(fenced).chain(last_copies).join("; ");
     (!why.is_empty()).then_some(Waits { step: ChangeStep::Drain, why })
 }
 
@@ -191,8 +196,9 @@ fn staying(state: &State) -> BTreeSet<NodeId> {
     state.raft_voters.iter().filter(|id| !is_removable(state, **id) && !state.is_departing(**id)).copied().collect()
 }
 
+/// The copies are checked again, because another one can fail after the removal was accepted.
 fn is_removable(state: &State, node: NodeId) -> bool {
-    state.leaving.contains(&node) && state.is_idle(node)
+    state.leaving.contains(&node) && state.is_idle(node) && check_removal(state, node).is_ok()
 }
 
 /// Rule 14: once a node is in no lease set, removes it from Raft and then from the state.

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::replication::SyncState;
+use pkgctl::engine::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::{Command, Level, State};
 use pkgctl::package::{Package, PackageName, parse};
 
@@ -111,6 +112,13 @@ pub(crate) async fn recover(world: &Arc<World>, name: &PackageName, members: usi
         let writes = world.writes.count();
         sleep(POLL).await;
         let state = members::read_linearizable(world, State::clone).await;
+        // An operator's request from the storm can be committed after it, and is then undone.
+        if state.as_ref().is_some_and(|state| !state.leaving.is_empty()) {
+            heal::restore_members(world, members).await?;
+        }
+        if state.as_ref().is_some_and(|state| is_stopped(&state.packages[name])) {
+            clients::run_all(world, 1).await;
+        }
         let missing = match &state {
             None => Some("the state cannot be read".to_owned()),
             Some(state) if is_lost(world, state, name) => {
@@ -131,6 +139,10 @@ pub(crate) async fn recover(world: &Arc<World>, name: &PackageName, members: usi
             return Err(format!("I4 does not hold: {took:?} after the last fault, {what}"));
         }
     }
+}
+
+fn is_stopped(entry: &PackageEntry) -> bool {
+    entry.desired == Desired::Halted || entry.eligibility.values().any(|it| matches!(it, Eligibility::Withdrawn { .. }))
 }
 
 fn not_in_sync(state: &State, name: &PackageName) -> Option<String> {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Storm;
-use pkgctl::engine::State;
+use pkgctl::engine::apply::check_removal;
+use pkgctl::engine::{Command, State};
 
 use crate::machine::Machine;
 use crate::members;
@@ -25,6 +26,11 @@ pub async fn heal(world: &Arc<World>, storm: &Storm, members: usize) -> Result<(
         }
     }
     undo(world, members);
+    restore_members(world, members).await
+}
+
+/// Waits for removals in progress, and joins the removed machines again.
+pub async fn restore_members(world: &Arc<World>, members: usize) -> Result<(), String> {
     for machine in &world.machines()[..members] {
         bring_back(world, machine).await?;
     }
@@ -60,11 +66,23 @@ async fn bring_back(world: &Arc<World>, machine: &Arc<Machine>) -> Result<(), St
             Some((true, false)) => return Ok(()),
             Some((false, _)) => rejoin(world, machine).await?,
             // A leaving node is still needed until its removal has completed.
-            Some((true, true)) | None => sleep(Duration::from_millis(200)).await,
+            Some((true, true)) => {
+                keep_last_copy(world, machine).await;
+                sleep(Duration::from_millis(200)).await;
+            }
+            None => sleep(Duration::from_millis(200)).await,
         }
         if now() - begun > REJOIN.as_nanos() as u64 {
             return Err(format!("I4 does not hold: n{} could not come back", machine.index + 1));
         }
+    }
+}
+
+/// Cancels a removal that waits because the machine has the only current data, as `cluster status` advises.
+async fn keep_last_copy(world: &World, machine: &Machine) {
+    let Some(node) = machine.node() else { return };
+    if members::read_stale(world, |state| check_removal(state, node).is_err()) == Some(true) {
+        let _kept = members::submit(world, Command::KeepNode { node: machine.name.clone() }, "operator").await;
     }
 }
 
