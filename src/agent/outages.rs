@@ -1,10 +1,13 @@
 //! Records the beginning and end of outages while this node leads. Notifications and the health findings follow these records.
+//!
+//! Every node also records a time in which it had no quorum, for the history.
 
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
 
 use super::Agent;
+use super::keeper::ObservedLoss;
 use super::platform::Platform;
 use crate::api::backend::Backend;
 use crate::engine::marker::Author;
@@ -18,8 +21,14 @@ impl<P: Platform> Agent<P> {
     #[doc(hidden)]
     pub async fn record_outages(self) {
         let mut detector = OutageDetector::default();
+        let mut reported = None;
         loop {
             P::Rt::sleep(DETECT_EVERY).await;
+            if let Some(loss) = self.view.quorum_loss().filter(|loss| reported.as_ref() != Some(loss))
+                && self.report_quorum_loss(&loss).await
+            {
+                reported = Some(loss);
+            }
             if !self.raft().is_leader() || !self.read(|state| state.supports(Feature::OutageReports)) {
                 detector = OutageDetector::default();
                 continue;
@@ -34,5 +43,14 @@ impl<P: Platform> Agent<P> {
                 let _ = self.submit(Command::ReportOutages { changes }, Author::Notifier.on(self.node_name())).await;
             }
         }
+    }
+
+    /// Returns whether nothing remains to be done.
+    async fn report_quorum_loss(&self, loss: &ObservedLoss) -> bool {
+        if !self.read(|state| state.supports(Feature::IncidentDetails)) {
+            return true;
+        }
+        let command = Command::ReportQuorumLoss { node: self.me, loss: loss.report(self.platform.now()) };
+        self.submit(command, Author::Agent.on(self.node_name())).await.is_ok()
     }
 }

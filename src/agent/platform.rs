@@ -12,11 +12,11 @@ use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::engine::drift::FileTree;
-use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
+use crate::engine::scan::{EventStream, Scan};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
 use crate::keeper_protocol::Configuration;
@@ -446,9 +446,9 @@ pub trait Platform: Clone + Send + Sync + 'static {
         Duration::from_secs(15)
     }
 
-    /// Events since the given time from the on-disk history, which reaches further back than the ledger. Oldest first.
-    fn history(&self, _since: WallMillis) -> impl Future<Output = Vec<Event>> + Send {
-        async { Vec::new() }
+    /// The events that this node has archived.
+    fn history(&self, _scan: Scan) -> EventStream {
+        Box::pin(futures::stream::empty())
     }
 
     #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::keeper::ObservedLoss;
 use crate::api::local::{LivePackage, Local};
 use crate::engine::planner::Note;
 use crate::engine::{SessionId, VoterTime};
@@ -29,6 +30,8 @@ pub(crate) struct Published {
     pub(crate) registered: Option<SessionId>,
     pub(crate) live: Vec<LivePackage>,
     pub(crate) is_keeper_lost: bool,
+    /// The last time that this node had no quorum.
+    pub(crate) quorum_loss: Option<ObservedLoss>,
 }
 
 /// A shared handle to the latest snapshot.
@@ -38,6 +41,10 @@ pub(crate) struct LocalView(Arc<Mutex<Published>>);
 impl LocalView {
     pub(crate) fn get(&self) -> Published {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn quorum_loss(&self) -> Option<ObservedLoss> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).quorum_loss.clone()
     }
 
     pub(crate) fn set_peer_overdue(&self, since: VoterTime) {

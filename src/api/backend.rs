@@ -14,13 +14,13 @@ use super::types::two_node::GatewayTest;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 pub use crate::api::compat::in_backend::*;
 use crate::engine::drift::FileReport;
-use crate::engine::event::Event;
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::planner::Note;
 use crate::engine::redact::Redactor;
 use crate::engine::replication::{Adoption, CopyId, Lineage};
+use crate::engine::scan::{EventStream, Scan};
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
@@ -158,8 +158,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// This node's wall clock.
     fn wall(&self) -> WallMillis;
 
-    /// The events that this node has stored since `since`, oldest first. Some earlier events may be included.
-    fn history(&self, since: WallMillis) -> impl Future<Output = Vec<Event>> + Send;
+    /// The selected events from this node's history, up to the last applied entry.
+    fn history(&self, scan: Scan) -> EventStream;
 
     /// Metrics collected since the agent started.
     fn figures(&self) -> Figures;

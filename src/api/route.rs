@@ -80,6 +80,7 @@ routes! {
     Overview:                GET    "/v1/overview",                    Viewer,   Reads;
     Incidents:               GET    "/v1/incidents",                   Viewer,   Reads;
     Audit:                   GET    "/v1/audit",                       Viewer,   Reads;
+    HistoryGaps:             GET    "/v1/history/gaps",                Viewer,   Reads;
     Readiness:               GET    "/v1/readiness",                   Viewer,   Reads;
     Replicas:                GET    "/v1/replicas",                    Viewer,   Reads;
 

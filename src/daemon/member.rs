@@ -149,7 +149,7 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
     tasks.essential("link probe responder", agent.platform.prober.clone().answer_probes());
     plain::serve(&mut tasks, &start, &agent, &agent.platform.warnings);
     track_connections(&mut tasks, agent.clone(), peers_too.clone(), received);
-    start_reporting(&mut tasks, &start, &agent, figures, targets);
+    let deliveries = start_reporting(&mut tasks, &start, &agent, figures, targets);
     start.systemd.ready();
     tracing::info!(node = %start.name, id = %me, listen = %start.listen, "started as a member of the cluster");
     let outcome = tokio::select! {
@@ -169,6 +169,9 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
         // Announced first, so that no command sends a change to an agent that is about to drop the connection.
         local_api.announce_restart();
     }
+    // The next leader would repeat a notification that is sent but not recorded. Without quorum, none can be recorded.
+    let lacks_quorum = matches!(outcome, Ok(Some(RestartReason::Alone(_) | RestartReason::Takeover)));
+    let _no_deliveries = if lacks_quorum { None } else { notify::pause(&deliveries).await };
     match &outcome {
         Ok(Some(RestartReason::Leave(record))) => {
             record.keep(&state_dir)?;
@@ -236,7 +239,7 @@ fn start_reporting(
     agent: &Agent<HostPlatform>,
     figures: Figures,
     targets: Arc<[Target]>,
-) {
+) -> notify::Deliveries {
     let log_dir = start.places.log_dir();
     tasks.optional("log rotation", move || logs::rotate(vec![log_dir.join("packages"), log_dir.clone()]));
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
@@ -247,11 +250,16 @@ fn start_reporting(
     });
     let notifying = agent.clone();
     let state_dir = start.places.state_dir();
-    tasks.optional("notifier", move || notify::follow(notifying.clone(), targets.clone(), state_dir.clone()));
+    let deliveries = notify::Deliveries::default();
+    let delivering = deliveries.clone();
+    tasks.optional("notifier", move || {
+        notify::follow(notifying.clone(), targets.clone(), state_dir.clone(), delivering.clone())
+    });
     let recording = agent.clone();
     tasks.optional("outage detector", move || recording.clone().record_outages());
     let watching = agent.clone();
     tasks.optional("service monitor", move || super::service::watch(watching.clone()));
+    deliveries
 }
 
 /// An agent that restarts keeps listening where the other members expect it, unless the machine no longer has that address.

@@ -29,12 +29,12 @@ use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::config::Places;
 use crate::config::notify::Target;
 use crate::engine::drift::FileTree;
-use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::links::{Path, PathState};
 use crate::engine::output::quoted;
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
+use crate::engine::scan::{EventStream, Scan};
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
 use crate::host::block;
@@ -487,8 +487,8 @@ impl Platform for HostPlatform {
         Figures { store_bytes: metrics::size(&self.places.state_dir()), ..self.figures.clone() }
     }
 
-    async fn history(&self, since: WallMillis) -> Vec<Event> {
-        history::since(self.places.state_dir().join(HISTORY_DIR), since).await
+    fn history(&self, scan: Scan) -> EventStream {
+        history::scan(self.places.state_dir().join(HISTORY_DIR), scan)
     }
 
     fn audit(&self) -> Audit {

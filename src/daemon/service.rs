@@ -29,8 +29,8 @@ pub(super) async fn watch(agent: Agent<HostPlatform>) {
                 silent.retain(|id| state.sessions.get(id).is_some_and(|session| is_unheard(session.node)))
             });
         }
-        let news = agent.read(|state| {
-            let problems = detector.advance(state, &silent, DETECT_EVERY);
+        let news = agent.consensus.with_events(|state, recent| {
+            let problems = detector.advance(state, recent, &silent, DETECT_EVERY);
             (state.supports(Feature::ServiceProblems) && problems != state.service_problems).then_some(problems)
         });
         let Some(problems) = news else { continue };

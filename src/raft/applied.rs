@@ -30,10 +30,9 @@ impl AppliedState {
             }
             Payload::Command(entry) => apply_under(rules, state, index, entry),
             Payload::Membership(membership) => {
-                apply_membership(state, index, membership.voters());
                 self.head.membership_at = Some(mark);
                 self.head.membership = membership.clone();
-                Applied::done()
+                apply_membership(state, index, membership.voters())
             }
         }
     }

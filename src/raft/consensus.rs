@@ -37,6 +37,7 @@ use super::watched::{Watch, Watched};
 use crate::engine::changed::Changed;
 use crate::engine::kv::Range;
 use crate::engine::lease::Rules;
+use crate::engine::recent::RecentEvents;
 use crate::engine::{LogIndex, NodeId, Profile, State};
 
 /// Polling interval while waiting for watches to close.
@@ -195,8 +196,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         }
         let applied = newest.map_or_else(AppliedState::default, AppliedState::from);
         let watched = Watched::new(applied.state.applied);
-        let shared =
-            Arc::new(Shared { applied: Arc::new(RwLock::new(applied)), feed: Feed::default(), watched, rules });
+        let events = Mutex::new(RecentEvents::starting_at(&applied.state));
+        let applied = Arc::new(RwLock::new(applied));
+        let shared = Arc::new(Shared { applied, feed: Feed::default(), watched, rules, events });
         // A node with an unused store has never voted, so no leader can be relying on it.
         let quiet = !log.is_unused();
         let mut config = settings::settings(profile, witness, identity.cluster.to_string(), quiet)
@@ -268,6 +270,11 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     /// `look` runs under a lock that blocks the state machine, so it should be quick and must not block.
     pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.inner.shared.applied.read().unwrap_or_else(PoisonError::into_inner).state)
+    }
+
+    /// Like [`Self::read`], with the recent events up to the same entry.
+    pub fn with_events<T>(&self, look: impl FnOnce(&State, &mut RecentEvents) -> T) -> T {
+        self.read(|state| look(state, &mut self.inner.shared.events()))
     }
 
     /// An immutable copy of the locally applied state.

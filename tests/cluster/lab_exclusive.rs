@@ -1,10 +1,11 @@
-//! The tests that need the whole because they assert timing under load or use its files.
+//! The tests that need the whole machine, because they assert timing under load or use its files.
 
 use crate::access::hostile;
 use crate::failover::{basics, many_packages, tuning};
 use crate::harness::demo;
 use crate::membership::{removal, witness};
 use crate::postgresql::failover;
+use crate::reporting::events;
 use crate::resources::{agents, templates};
 use crate::support::machine;
 
@@ -27,6 +28,7 @@ macro_rules! exclusive {
 exclusive! {
     basics::without_leases_the_observer_sees_two_nodes_acting,
     agents::ocf_services_recover_from_a_kill_and_a_power_loss_and_stop_cleanly,
+    events::a_lost_node_and_a_halt_of_a_thousand_packages_are_reported_whole,
     many_packages::mass_failover_on_busy_cores_does_not_interrupt_running_packages,
     demo::the_printed_commands_work_in_namespaces,
     hostile::a_flood_of_forged_datagrams_costs_no_lease_and_one_line_per_interval,

@@ -1,11 +1,12 @@
 //! The connection to this node's keeper, and the keeper's view of leases and sessions.
 //!
 //! - `relay`: the messages that keep the keeper informed, built by `configuration`, `infrastructure` and `keep_running`.
-//! - `session_tracker`: which nodes are ready to start packages.
+//! - `session_tracker`: which nodes are ready to start packages. `quorum_watch`: when this node had no quorum.
 
 mod configuration;
 mod infrastructure;
 mod keep_running;
+mod quorum_watch;
 mod relay;
 mod session_tracker;
 
@@ -15,6 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use self::infrastructure::Infrastructure;
+pub(crate) use self::quorum_watch::ObservedLoss;
+use self::quorum_watch::QuorumWatch;
 use self::relay::Sent;
 use self::session_tracker::SessionTracker;
 use super::context::{Context, Pass};
@@ -61,6 +64,7 @@ pub(crate) struct KeeperConnection<P: Platform> {
     /// Sessions that the keeper considers unresponsive, with the time of their last heartbeat.
     unresponsive: BTreeMap<SessionId, VoterTime>,
     sessions: SessionTracker,
+    quorum: QuorumWatch,
     link_only: LinkOnlyPeers,
 }
 
@@ -78,6 +82,7 @@ impl<P: Platform> KeeperConnection<P> {
             infrastructure: Infrastructure::default(),
             unresponsive: BTreeMap::new(),
             sessions: SessionTracker::default(),
+            quorum: QuorumWatch::default(),
             link_only: LinkOnlyPeers::default(),
         }
     }
@@ -87,6 +92,8 @@ impl<P: Platform> KeeperConnection<P> {
         let lease = self.welcome.as_ref().map(|keeper| &keeper.lease);
         self.cx.read(|state| {
             self.sessions.update(state, self.cx.me, lease, pass.now);
+            let leased = lease.filter(|lease| lease.is_live() && lease.left.0 > 0).and_then(|lease| lease.session);
+            self.quorum.update(state, (self.cx.me, leased), &self.unresponsive, pass.now);
             // A session newer than the applied index has not expired. This node has yet to apply its registration.
             self.unresponsive.retain(|id, _| state.sessions.contains_key(id) || id.0 > state.applied.0);
         });
@@ -256,6 +263,10 @@ impl<P: Platform> KeeperConnection<P> {
 
     pub(crate) fn sessions(&self) -> &SessionTracker {
         &self.sessions
+    }
+
+    pub(crate) fn past_quorum_loss(&self) -> Option<&ObservedLoss> {
+        self.quorum.past_loss()
     }
 
     /// The nodes that are reachable only over `links`.

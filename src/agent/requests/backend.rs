@@ -18,13 +18,13 @@ use crate::api::types::two_node::GatewayTest;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::command::Entry;
 use crate::engine::drift::FileReport;
-use crate::engine::event::Event;
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
 use crate::engine::level::ProgramVersion;
 use crate::engine::planner::{Note, outdated_members};
 use crate::engine::replication::{Adoption, CopyId, Lineage};
+use crate::engine::scan::{EventStream, Scan};
 use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
@@ -138,12 +138,8 @@ impl<P: Platform> Backend for Agent<P> {
         self.platform.wall()
     }
 
-    async fn history(&self, since: WallMillis) -> Vec<Event> {
-        let mut events = self.platform.history(since).await;
-        let last = events.last().map(|event| event.index);
-        let is_new = |event: &&Event| last.is_none_or(|last| event.index > last);
-        events.extend(self.consensus.read(|state| state.events.iter().filter(is_new).cloned().collect::<Vec<_>>()));
-        events
+    fn history(&self, scan: Scan) -> EventStream {
+        self.scan_history(scan)
     }
 
     fn node_warnings(&self) -> Vec<String> {

@@ -7,6 +7,7 @@
 mod backend;
 mod diagnostics;
 mod examine;
+mod history;
 mod leadership;
 mod log;
 mod processes;

@@ -1,74 +1,184 @@
-//! Package incidents and users' changes, reconstructed from the events stored on this node.
+//! Package incidents and users' changes, reconstructed from the events stored on this node. The answers are streamed.
 
-use axum::Json;
+use std::collections::VecDeque;
+use std::future::ready;
+
+use axum::body::Body;
 use axum::extract::State;
-use serde::Deserialize;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use futures::stream::{self, BoxStream, StreamExt};
+use serde::{Deserialize, Serialize};
 
 use super::body::{QueryParams, name};
+use super::permits::WholeValues;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::event::Event;
+use crate::engine::event::{Detail, Event, Gap};
 use crate::engine::incident::{IncidentRecord, Incidents};
+use crate::engine::scan::{Packages, Scan};
 use crate::engine::{LogIndex, WallMillis};
+use crate::package::{NodeName, PackageName};
 
 /// How far before the requested period events are read, to cover incidents that were already in progress.
 const LOOKBACK_MS: u64 = 60 * 60 * 1000;
+/// A shorter answer is sent whole, with its length.
+const BUFFERED_MAX_BYTES: usize = 256 << 10;
+const JSON: [(HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
 
-/// `GET /v1/incidents?last_ms=MS&package=P&id=N`.
+/// The parameters of `GET /v1/incidents`, `GET /v1/audit` and `GET /v1/history/gaps`.
 #[derive(Deserialize)]
-pub struct IncidentsQuery {
-    /// Only incidents that overlap the last `last_ms` milliseconds.
+pub(super) struct HistoryQuery {
+    /// Only what overlaps the last `last_ms` milliseconds.
     last_ms: Option<u64>,
-    /// Only incidents of this package.
     package: Option<String>,
+    node: Option<String>,
     /// Only incidents that began with this log entry.
     id: Option<u64>,
+    /// Only the newest results.
+    limit: Option<usize>,
 }
 
-/// Incidents in the order in which they began.
+/// A [`HistoryQuery`] with valid names.
+struct Filter {
+    since: WallMillis,
+    package: Option<PackageName>,
+    node: Option<NodeName>,
+    id: Option<LogIndex>,
+}
+
+impl Filter {
+    fn of(query: &HistoryQuery, now: WallMillis) -> Result<Self, ApiError> {
+        Ok(Self {
+            since: WallMillis(query.last_ms.map_or(0, |last| now.0.saturating_sub(last))),
+            package: query.package.as_deref().map(name).transpose()?,
+            node: query
+                .node
+                .as_deref()
+                .map(NodeName::new)
+                .transpose()
+                .map_err(|error| ApiError::bad_request(error.to_string()))?,
+            id: query.id.map(LogIndex),
+        })
+    }
+
+    fn scan(&self, lookback_ms: u64) -> Scan {
+        let packages = self.package.clone().map_or(Packages::All, Packages::One);
+        Scan { since: WallMillis(self.since.0.saturating_sub(lookback_ms)), packages, ..Scan::default() }
+    }
+
+    fn takes_incident(&self, IncidentRecord { incident, .. }: &IncidentRecord) -> bool {
+        incident.until.is_none_or(|until| until >= self.since)
+            && self.id.is_none_or(|id| incident.id == id)
+            && (self.node.is_none() || incident.from == self.node || incident.to == self.node)
+    }
+
+    fn takes_change(&self, event: &Event) -> bool {
+        event.is_requested()
+            && event.wall >= self.since
+            && (self.package.is_none() || event.package == self.package)
+            && (self.node.is_none() || event.node == self.node)
+    }
+}
+
+/// `GET /v1/incidents`: incidents in the order in which they began.
 pub(super) async fn list<D: Backend>(
     State(backend): State<D>,
-    QueryParams(wanted): QueryParams<IncidentsQuery>,
-) -> Result<Json<Vec<IncidentRecord>>, ApiError> {
-    let package = wanted.package.as_deref().map(name).transpose()?;
-    let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
-    let mut incidents = Incidents::default();
-    for event in backend.history(WallMillis(since.0.saturating_sub(LOOKBACK_MS))).await {
-        // Events without a package provide the timing of session expiry.
-        if package.is_none() || event.package.is_none() || event.package == package {
-            incidents.read(&event);
-        }
-    }
-    let is_wanted = |IncidentRecord { incident, .. }: &IncidentRecord| {
-        incident.until.is_none_or(|until| until >= since) && wanted.id.is_none_or(|id| incident.id == LogIndex(id))
-    };
-    Ok(Json(incidents.into_records().into_iter().filter(is_wanted).collect()))
+    QueryParams(query): QueryParams<HistoryQuery>,
+) -> Result<Response, ApiError> {
+    let filter = Filter::of(&query, backend.wall())?;
+    Ok(json_array(incidents(&backend, filter), query.limit).await)
+}
+
+fn incidents<D: Backend>(backend: &D, filter: Filter) -> BoxStream<'static, Vec<IncidentRecord>> {
+    let events = backend.history(filter.scan(LOOKBACK_MS));
+    let batches = stream::unfold(Some((events, Incidents::default(), filter)), async |unread| {
+        let (mut events, mut incidents, filter) = unread?;
+        let Some(batch) = events.next().await else {
+            let mut rest = incidents.into_records();
+            rest.retain(|record| filter.takes_incident(record));
+            return Some((rest, None));
+        };
+        let settled = incidents.read_batch(&batch, |record| filter.takes_incident(record));
+        Some((settled, Some((events, incidents, filter))))
+    });
+    batches.boxed()
 }
 
 /// The answer to `GET /v1/incidents`, for the simulation, which has no HTTP.
 pub async fn incidents_of<D: Backend>(backend: D) -> serde_json::Value {
-    let all = IncidentsQuery { last_ms: None, package: None, id: None };
-    let incidents = list(State(backend), QueryParams(all)).await.ok();
-    incidents.and_then(|Json(incidents)| serde_json::to_value(incidents).ok()).unwrap_or_default()
+    let all = Filter { since: WallMillis(0), package: None, node: None, id: None };
+    serde_json::to_value(incidents(&backend, all).concat().await).unwrap_or_default()
 }
 
-/// `GET /v1/audit?last_ms=MS&package=P`.
-#[derive(Deserialize)]
-pub(super) struct ChangesQuery {
-    last_ms: Option<u64>,
-    package: Option<String>,
-}
-
-/// The events that users have caused, oldest first.
+/// `GET /v1/audit`: the events that users have caused, oldest first.
 pub(super) async fn changes<D: Backend>(
     State(backend): State<D>,
-    QueryParams(wanted): QueryParams<ChangesQuery>,
-) -> Result<Json<Vec<Event>>, ApiError> {
-    let package = wanted.package.as_deref().map(name).transpose()?;
-    let since = WallMillis(wanted.last_ms.map_or(0, |last| backend.wall().0.saturating_sub(last)));
+    QueryParams(query): QueryParams<HistoryQuery>,
+) -> Result<Response, ApiError> {
+    let filter = Filter::of(&query, backend.wall())?;
     // Includes a change that another member has just accepted. Without quorum, this node's record is all there is.
     let _ = backend.catch_up().await;
-    let is_wanted =
-        |event: &&Event| event.is_requested() && event.wall >= since && (package.is_none() || event.package == package);
-    Ok(Json(backend.history(since).await.iter().filter(is_wanted).map(Event::in_words).collect()))
+    let changes = backend.history(filter.scan(0)).map(move |events| {
+        events.iter().filter(|event| filter.takes_change(event)).map(Event::in_words).collect::<Vec<Event>>()
+    });
+    Ok(json_array(changes.boxed(), query.limit).await)
+}
+
+/// `GET /v1/history/gaps`: the periods for which this node may lack events.
+pub(super) async fn gaps<D: Backend>(
+    State(backend): State<D>,
+    QueryParams(query): QueryParams<HistoryQuery>,
+) -> Result<Json<Vec<Gap>>, ApiError> {
+    let filter = Filter::of(&query, backend.wall())?;
+    let mut events = backend.history(Scan { packages: Packages::None, ..filter.scan(0) });
+    let mut gaps = Vec::new();
+    while let Some(batch) = events.next().await {
+        for event in batch {
+            if let Some(Detail::Gap(gap)) = event.detail
+                && gap.until >= filter.since
+            {
+                gaps.push(gap);
+            }
+        }
+    }
+    Ok(Json(gaps))
+}
+
+/// Sends the items as they come, or only the last `limit` of them.
+async fn json_array<T: Serialize + Send + 'static>(
+    mut batches: BoxStream<'static, Vec<T>>,
+    limit: Option<usize>,
+) -> Response {
+    if let Some(limit) = limit {
+        let mut newest = VecDeque::new();
+        while let Some(batch) = batches.next().await {
+            newest.extend(batch);
+            newest.drain(..newest.len().saturating_sub(limit));
+        }
+        batches = stream::once(ready(newest.into())).boxed();
+    }
+    let mut separator = "";
+    let mut items = batches.map(move |batch| {
+        let mut text = Vec::new();
+        for item in &batch {
+            text.extend(std::mem::replace(&mut separator, ",").bytes());
+            serde_json::to_writer(&mut text, item)?;
+        }
+        serde_json::Result::Ok(text)
+    });
+    let mut head = b"[".to_vec();
+    while head.len() < BUFFERED_MAX_BYTES {
+        match items.next().await {
+            Some(Ok(text)) => head.extend(text),
+            Some(Err(error)) => {
+                return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()).into_response();
+            }
+            None => return (JSON, [&head[..], b"]"].concat()).into_response(),
+        }
+    }
+    let body = stream::iter([Ok(head)]).chain(items).chain(stream::iter([Ok(b"]".to_vec())]));
+    (JSON, Extension(WholeValues), Body::from_stream(body)).into_response()
 }

@@ -93,6 +93,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .serve(Route::FileReport, diagnostics::files::<D>)
         .serve(Route::Redact, diagnostics::redact::<D>)
         .serve(Route::Incidents, incidents::list::<D>)
+        .serve(Route::HistoryGaps, incidents::gaps::<D>)
         .serve(Route::Audit, incidents::changes::<D>)
         .serve(Route::DefinePackage, packages::define::<D>)
         .serve(Route::Package, packages::show::<D>)

@@ -1,12 +1,13 @@
 //! Authorization. Each route requires the role in its row of the table; any other request requires admin.
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{FromRequestParts, MatchedPath, Request, State};
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use futures::TryStreamExt;
 
 use super::body::{By, PathName};
 use crate::api::backend::Backend;
@@ -67,19 +68,29 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
     ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text).into_response()
 }
 
+/// Marks a streamed response in which no JSON string spans two chunks.
+#[derive(Clone, Copy)]
+pub(super) struct WholeValues;
+
 /// Removes quoted program output from a response.
 pub async fn without_output(answer: Response) -> Response {
     let (mut parts, body) = answer.into_parts();
+    if parts.extensions.get::<WholeValues>().is_some() {
+        return Response::from_parts(parts, Body::from_stream(body.into_data_stream().map_ok(hide_output)));
+    }
     let Ok(whole) = to_bytes(body, usize::MAX).await else {
         return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the response was truncated")
             .into_response();
     };
     parts.headers.remove(CONTENT_LENGTH);
-    let shown = match std::str::from_utf8(&whole) {
-        Ok(text) if text.contains('‹') => Body::from(hidden(text)),
-        Ok(_) | Err(_) => Body::from(whole),
-    };
-    Response::from_parts(parts, shown)
+    Response::from_parts(parts, hide_output(whole).into())
+}
+
+fn hide_output(json: Bytes) -> Bytes {
+    match std::str::from_utf8(&json) {
+        Ok(text) if text.contains('‹') => hidden(text).into(),
+        Ok(_) | Err(_) => json,
+    }
 }
 
 /// Whether the caller is an admin. False for a request that did not pass through the authorization middleware.
@@ -110,6 +121,7 @@ mod tests {
         ("get", "/v1/changes", Role::Viewer),
         ("get", "/v1/cluster/two-node", Role::Viewer),
         ("get", "/v1/incidents", Role::Viewer),
+        ("get", "/v1/history/gaps", Role::Viewer),
         ("get", "/v1/audit", Role::Viewer),
         ("get", "/v1/packages/{name}/revisions", Role::Viewer),
         ("get", "/v1/plan", Role::Viewer),

@@ -40,6 +40,7 @@ fn read_only<D: Backend>() -> Router<D> {
         .serve(Route::Overview, overview::overview_route::<D>)
         .serve(Route::Plan, plan::plan::<D>)
         .serve(Route::Incidents, incidents::list::<D>)
+        .serve(Route::HistoryGaps, incidents::gaps::<D>)
         .serve(Route::PackageView, packages::view::<D>)
         .layer(middleware::map_response(permits::without_output));
     Router::new()

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use clap::Parser;
+use serde::de::DeserializeOwned;
 
 use super::wrap::{output_width, print_table, wrap};
 use crate::api::route::Route;
+use crate::api::types::Status;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
 use crate::engine::WallMillis;
-use crate::engine::event::Event;
-use crate::engine::incident::{Incident, IncidentKind, IncidentPhase, IncidentRecord};
+use crate::engine::event::{Event, Gap, Writes};
+use crate::engine::incident::{Incident, IncidentKind, IncidentPhase, IncidentRecord, PhaseKind};
 use crate::engine::view::PackageView;
-use crate::package::{Millis, PackageName, Resource};
+use crate::package::{Millis, NodeName, PackageName, Resource};
 
 /// The maximum number of failure causes printed below the bars.
 const CAUSES_MAX: usize = 10;
@@ -24,14 +26,15 @@ pub const EXAMPLES: &str = "\
 Examples:
   pkgctl history                  list the incidents of the last week
   pkgctl history web --since 2d   list only those of package web
+  pkgctl history n1               list those that involved node n1
   pkgctl history 4711             show the timeline of incident 4711
   pkgctl history --changes        list the changes that users have made";
 
 /// `pkgctl history`.
 #[derive(Clone, Debug, Parser)]
 pub struct HistoryArgs {
-    /// A package whose incidents to list, or the ID of an incident whose phases to show
-    #[arg(value_name = "PACKAGE|ID", value_parser = subject)]
+    /// A package or node whose incidents to list, or the ID of an incident whose phases to show
+    #[arg(value_name = "PACKAGE|NODE|ID", value_parser = subject)]
     pub of: Option<HistorySubject>,
     /// How far to look back
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lookback)]
@@ -40,7 +43,8 @@ pub struct HistoryArgs {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HistorySubject {
-    Package(PackageName),
+    /// A package, or a node.
+    Name(String),
     Incident(u64),
 }
 
@@ -51,19 +55,60 @@ pub(in crate::cli) fn lookback(text: &str) -> Result<Duration, String> {
 fn subject(text: &str) -> Result<HistorySubject, String> {
     match text.parse() {
         Ok(id) => Ok(HistorySubject::Incident(id)),
-        Err(_) => Ok(HistorySubject::Package(text.parse().map_err(|error| format!("{error}"))?)),
+        Err(_) if text.parse::<NodeName>().is_ok() => Ok(HistorySubject::Name(text.to_owned())),
+        Err(_) => text
+            .parse::<PackageName>()
+            .map(|_| HistorySubject::Name(text.to_owned()))
+            .map_err(|error| format!("{error}")),
     }
+}
+
+/// The results for the package of that name or, if there are none, for the node. Also returns which of the two it is.
+async fn of_name<T: DeserializeOwned>(
+    client: &Client,
+    route: Route,
+    last: u64,
+    name: &str,
+) -> Result<(Vec<T>, &'static str), Failed> {
+    let results = async |kind| client.get::<Vec<T>>(route.query(&format!("last_ms={last}&{kind}={name}"))).await;
+    let of_package = if name.parse::<PackageName>().is_ok() { results("package").await? } else { Vec::new() };
+    if of_package.is_empty() {
+        let status: Status = client.get(Route::Status).await?;
+        if status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(|node| node.name.as_str() == name)) {
+            return Ok((results("node").await?, "node"));
+        }
+    }
+    Ok((of_package, "package"))
+}
+
+/// Says when this node may lack events. An agent of 0.7.0 does not know its gaps.
+async fn warn_of_gaps(client: &Client, out: &Out, last: u64) -> Result<(), Failed> {
+    let gaps: Option<Vec<Gap>> = client.get_if_any(Route::HistoryGaps.query(&format!("last_ms={last}"))).await?;
+    for Gap { since, until } in gaps.unwrap_or_default() {
+        let period = match since {
+            Some(_) => format!("from {} to {}", when(since), when(Some(until))),
+            None => format!("before {}", when(Some(until))),
+        };
+        out.warn(&format!(
+            "the history of this node has a gap: events {period} may be missing; ask another node for them"
+        ));
+    }
+    Ok(())
 }
 
 /// Prints a table of incidents, or the timeline of one.
 pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
     let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
-    let target = match &verb.of {
-        None => Route::Incidents.query(&format!("last_ms={last}")),
-        Some(HistorySubject::Package(package)) => Route::Incidents.query(&format!("last_ms={last}&package={package}")),
-        Some(HistorySubject::Incident(id)) => Route::Incidents.query(&format!("id={id}")),
+    let mut of = String::new();
+    let incidents: Vec<IncidentRecord> = match &verb.of {
+        None => client.get(Route::Incidents.query(&format!("last_ms={last}"))).await?,
+        Some(HistorySubject::Name(name)) => {
+            let (incidents, kind) = of_name(client, Route::Incidents, last, name).await?;
+            of = format!(" for {kind} '{name}'");
+            incidents
+        }
+        Some(HistorySubject::Incident(id)) => client.get(Route::Incidents.query(&format!("id={id}"))).await?,
     };
-    let incidents: Vec<IncidentRecord> = client.get(target).await?;
     if let (Some(HistorySubject::Incident(id)), true) = (&verb.of, incidents.is_empty()) {
         let text =
             format!("this node has no record of incident {id}; list incidents with `pkgctl history --since 90d`");
@@ -77,18 +122,15 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
                 each.push(timeline(record, &resources_of(client, &record.incident).await, output_width()).join("\n"));
             }
             out.say(&each.join("\n\n"));
+            return Ok(());
         }
         _ if incidents.is_empty() => {
             let time = humantime::format_duration(Duration::from_secs(verb.since.as_secs()));
-            let of = match &verb.of {
-                Some(HistorySubject::Package(package)) => format!(" for package '{package}'"),
-                Some(HistorySubject::Incident(_)) | None => String::new(),
-            };
             out.say(&format!("this node has recorded no incidents{of} in the last {time}"));
         }
         _ => list(out, &incidents),
     }
-    Ok(())
+    warn_of_gaps(client, out, last).await
 }
 
 /// The package's resources, unless its definition has changed since the incident.
@@ -101,17 +143,16 @@ async fn resources_of(client: &Client, incident: &Incident) -> Vec<Resource> {
 /// `pkgctl history --changes`: prints the changes that users have made.
 pub(in crate::cli) async fn changes(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
     let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
-    let of = match &verb.of {
-        None => String::new(),
-        Some(HistorySubject::Package(package)) => format!("&package={package}"),
-        Some(HistorySubject::Incident(number)) => format!("&package={number}"),
+    let events: Vec<Event> = match &verb.of {
+        None => client.get(Route::Audit.query(&format!("last_ms={last}"))).await?,
+        Some(HistorySubject::Name(name)) => of_name(client, Route::Audit, last, name).await?.0,
+        Some(HistorySubject::Incident(number)) => of_name(client, Route::Audit, last, &number.to_string()).await?.0,
     };
-    let events: Vec<Event> = client.get(Route::Audit.query(&format!("last_ms={last}{of}"))).await?;
     out.value(&events);
     if events.is_empty() {
         let time = humantime::format_duration(Duration::from_secs(verb.since.as_secs()));
         out.say(&format!("this node has recorded no changes in the last {time}"));
-        return Ok(());
+        return warn_of_gaps(client, out, last).await;
     }
     let row = |event: &Event| {
         let package = event.package.as_ref().map(ToString::to_string);
@@ -125,7 +166,7 @@ pub(in crate::cli) async fn changes(client: &Client, out: &Out, verb: &HistoryAr
         &["INDEX", "WHEN", "USER", "CHANGE", "SUBJECT", "DETAILS"],
         &events.iter().map(row).collect::<Vec<_>>(),
     );
-    Ok(())
+    warn_of_gaps(client, out, last).await
 }
 
 fn list(out: &Out, incidents: &[IncidentRecord]) {
@@ -137,11 +178,22 @@ fn list(out: &Out, incidents: &[IncidentRecord]) {
             incident.package.to_string(),
             what(incident),
             downtime(record),
-            incident.why.clone(),
+            match record.writes {
+                Some(writes @ (Writes::MayBeLost | Writes::Lost)) => format!("{}; {}", incident.why, data(writes)),
+                Some(Writes::Kept) | None => incident.why.clone(),
+            },
         ]
     };
     let rows: Vec<Vec<String>> = incidents.iter().map(row).collect();
     print_table(out, &["ID", "WHEN", "PACKAGE", "EVENT", "DOWNTIME", "REASON"], &rows);
+}
+
+fn data(writes: Writes) -> &'static str {
+    match writes {
+        Writes::Kept => "no acknowledged write was lost, because the promoted copy was in sync",
+        Writes::MayBeLost => "the latest writes may be lost, because replication is asynchronous",
+        Writes::Lost => "acknowledged writes were lost, because the promoted copy lacked them",
+    }
 }
 
 /// `failover n1 → n2`.
@@ -189,8 +241,9 @@ fn timeline(record: &IncidentRecord, resources: &[Resource], width: usize) -> Ve
         (None, _) => String::new(),
     };
     lines.push(format!("  outcome  {}{downtime}", incident.outcome.word()));
+    lines.extend(record.writes.into_iter().flat_map(|writes| wrap("  data     ", data(writes), width)));
     if record.away_is_lower_bound {
-        lines.push("  note     the outage may have begun earlier; time without quorum is not recorded".to_owned());
+        lines.push("  note     the outage may have begun earlier; no running agent saw its beginning".to_owned());
     }
     // Beside the bars, a long path would leave them no room.
     let services = resources.iter().filter(|resource| resource.subject().is_some());
@@ -229,6 +282,7 @@ fn phase(phase: &IncidentPhase) -> String {
         (Some(resource), Some(node)) => format!("{resource} {} on {node}", phase.what.word()),
         (Some(resource), None) => format!("{resource} {}", phase.what.word()),
         (None, Some(node)) => format!("{node}: {}", phase.what.word()),
+        (None, None) if phase.what == PhaseKind::Silence && phase.why.is_some() => "no quorum".to_owned(),
         (None, None) => phase.what.word().to_owned(),
     };
     format!("{:>8}  {text}", time(phase.took))

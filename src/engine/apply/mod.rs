@@ -59,6 +59,7 @@ use self::step::Step;
 pub(crate) use self::step::{clip, matches_clipped};
 pub(crate) use self::two_node::{PeerOff, check_two_node, take_over};
 use super::command::Entry;
+use super::event::Event;
 use super::kv::Key;
 use super::lease::{Fact, Rules};
 use super::{Command, LogIndex, NodeId, Rejected, Reply, State};
@@ -72,16 +73,18 @@ pub struct Applied {
     pub facts: Vec<Fact>,
     /// The keys that were written or deleted, for watchers.
     pub touched: Vec<Key>,
+    /// The events that the entry has recorded, for the history and the notifications.
+    pub events: Vec<Event>,
 }
 
 impl Applied {
     /// A success without facts or changed keys.
     pub fn done() -> Self {
-        Self { reply: Reply::Done, facts: Vec::new(), touched: Vec::new() }
+        Self { reply: Reply::Done, facts: Vec::new(), touched: Vec::new(), events: Vec::new() }
     }
 
     fn rejected(rejected: Rejected) -> Self {
-        Self { reply: Reply::Rejected(rejected), facts: Vec::new(), touched: Vec::new() }
+        Self { reply: Reply::Rejected(rejected), ..Self::done() }
     }
 }
 
@@ -114,12 +117,14 @@ pub fn apply_blank(state: &mut State, index: LogIndex) {
 }
 
 /// Applies a membership entry of Raft: copies its voters, because lease sets follow them (rule 14).
-pub fn apply_membership(state: &mut State, index: LogIndex, voters: BTreeSet<NodeId>) {
+pub fn apply_membership(state: &mut State, index: LogIndex, voters: BTreeSet<NodeId>) -> Applied {
     apply_blank(state, index);
+    let mut applied = Applied::done();
     if state.raft_voters != voters {
-        step::record_voters(state, index, &voters);
+        applied.events.push(step::record_voters(state, index, &voters));
         state.raft_voters = voters;
     }
+    applied
 }
 
 fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
@@ -197,6 +202,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportPowerTest { node, test } => fence::report_power_test(step, *node, test),
         Command::ReportPeers { node, report } => node::report_peers(step, *node, report),
         Command::ReportLinks { node, report } => links::report(step, *node, report),
+        Command::ReportQuorumLoss { node, loss } => outage::report_quorum_loss(step, *node, loss),
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
         Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),

@@ -1,7 +1,7 @@
 //! Changes the in-sync set of a replicated resource, and keeps other commands from removing its last copy.
 
 use super::step::{NewEvent, Step, clip, listed};
-use crate::engine::event::EventKind;
+use crate::engine::event::{Detail, EventKind, Writes};
 use crate::engine::marker::Marker;
 use crate::engine::replication::{
     Binding, Change, Claim, Content, CopyId, CopyReport, GracefulStop, Group, Password, Rebuild, Replica, Replication,
@@ -75,13 +75,17 @@ pub(super) fn change(
         }
         Some(_) | None => None,
     };
+    let writes = match &event {
+        Some((EventKind::Promoting, node, _)) => writes_after_promotion(group, *node),
+        Some(_) | None => None,
+    };
     // The change may be a promotion, or the report of another port.
     if let Some(port) = group.client_port() {
         step.state.change_copy_history(package, |history| history.client_port = Some(port));
     }
     if let Some((what, node, why)) = event {
         stored.revision = step.index;
-        step.record(NewEvent::new(what, why).package(package).node(step.name(node)));
+        step.record(NewEvent::new(what, why).package(package).node(step.name(node)).detail(writes.map(Detail::Writes)));
         if let Some(loss) = loss {
             step.record(NewEvent::new(EventKind::WritesLost, loss).package(package).node(step.name(node)));
         }
@@ -89,6 +93,16 @@ pub(super) fn change(
     }
     step.state.replication.insert(package.clone(), stored);
     Ok(Reply::Done)
+}
+
+/// `None` for the first primary after a seed, which has no predecessor.
+fn writes_after_promotion(group: Group<'_>, node: NodeId) -> Option<Writes> {
+    group.stored.claim?;
+    Some(match group.mode {
+        ReplicationMode::Sync => Writes::Kept,
+        ReplicationMode::Async if group.known_loss(node).is_some() => Writes::Lost,
+        ReplicationMode::Async => Writes::MayBeLost,
+    })
 }
 
 pub(super) fn refused(why: String) -> Rejected {

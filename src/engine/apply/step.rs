@@ -8,14 +8,14 @@ use itertools::Itertools;
 use crate::engine::command::Entry;
 use crate::engine::command::RESOURCES_MAX;
 use crate::engine::dependencies::bases;
-use crate::engine::event::{Event, EventKind, ResourceStep, TEXT_MAX_BYTES, Timeline};
+use crate::engine::event::{Detail, Event, EventKind, ResourceStep, TEXT_MAX_BYTES, Timeline};
 use crate::engine::kv::Key;
 use crate::engine::lease::{Fact, Rules};
 use crate::engine::marker::Author;
 use crate::engine::placement::{accepts, eligible};
 use crate::engine::reason::Reason;
 use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
-use crate::engine::{Applied, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
+use crate::engine::{Applied, Feature, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// An entry that is being applied.
@@ -27,6 +27,7 @@ pub(super) struct Step<'a> {
     pub rules: Rules,
     facts: Vec<Fact>,
     touched: Vec<Key>,
+    events: Vec<Event>,
 }
 
 /// An event without its index, time and author.
@@ -38,15 +39,30 @@ pub(super) struct NewEvent {
     pub timeline: Option<Timeline>,
     pub after: Option<Millis>,
     pub steps: Vec<ResourceStep>,
+    pub detail: Option<Detail>,
 }
 
 impl NewEvent {
     pub fn new(kind: EventKind, why: impl Into<Reason>) -> Self {
-        Self { kind, why: why.into(), package: None, node: None, timeline: None, after: None, steps: Vec::new() }
+        Self {
+            kind,
+            why: why.into(),
+            package: None,
+            node: None,
+            timeline: None,
+            after: None,
+            steps: Vec::new(),
+            detail: None,
+        }
     }
 
     pub fn steps(mut self, steps: &[ResourceStep]) -> Self {
         self.steps = steps.iter().take(RESOURCES_MAX).cloned().collect();
+        self
+    }
+
+    pub fn detail(mut self, detail: Option<Detail>) -> Self {
+        self.detail = detail;
         self
     }
 
@@ -63,12 +79,21 @@ impl NewEvent {
 
 impl<'a> Step<'a> {
     pub fn new(state: &'a mut State, index: LogIndex, entry: &'a Entry, rules: Rules) -> Self {
-        Self { state, index, wall: entry.wall, by: &entry.by, rules, facts: Vec::new(), touched: Vec::new() }
+        Self {
+            state,
+            index,
+            wall: entry.wall,
+            by: &entry.by,
+            rules,
+            facts: Vec::new(),
+            touched: Vec::new(),
+            events: Vec::new(),
+        }
     }
 
     /// Finishes a successful entry.
     pub fn applied(self, reply: Reply) -> Applied {
-        Applied { reply, facts: self.facts, touched: self.touched }
+        Applied { reply, facts: self.facts, touched: self.touched, events: self.events }
     }
 
     /// Notes keys that were written or deleted.
@@ -94,8 +119,10 @@ impl<'a> Step<'a> {
             timeline: new.timeline,
             after: new.after,
             steps: new.steps,
+            detail: new.detail.filter(|_| self.state.supports(Feature::IncidentDetails)),
         };
-        self.state.events.push(event);
+        self.state.events.push(event.clone(), self.state.level);
+        self.events.push(event);
     }
 
     /// A node's name; none when there is no such node.
@@ -228,7 +255,7 @@ impl<'a> Step<'a> {
 }
 
 /// Records a change of Raft's voters. Membership entries have no timestamp, so the newest event's is used.
-pub(super) fn record_voters(state: &mut State, index: LogIndex, voters: &BTreeSet<NodeId>) {
+pub(super) fn record_voters(state: &mut State, index: LogIndex, voters: &BTreeSet<NodeId>) -> Event {
     let names = listed(voters.iter().map(|id| state.name_of(*id)));
     let event = Event {
         index,
@@ -241,8 +268,10 @@ pub(super) fn record_voters(state: &mut State, index: LogIndex, voters: &BTreeSe
         timeline: None,
         after: None,
         steps: Vec::new(),
+        detail: None,
     };
-    state.events.push(event);
+    state.events.push(event.clone(), state.level);
+    event
 }
 
 /// Joins names with commas.

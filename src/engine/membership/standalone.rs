@@ -237,8 +237,9 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         timeline: None,
         after: None,
         steps: Vec::new(),
+        detail: None,
     };
-    next.events.push(event);
+    next.events.push(event, next.level);
     Ok(next)
 }
 

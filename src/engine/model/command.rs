@@ -479,6 +479,8 @@ pub enum Command {
         /// The leader's current findings.
         problems: crate::engine::outage::ServiceProblems,
     },
+    /// Records that a node has had no quorum, which dates the outages of that time.
+    ReportQuorumLoss { node: NodeId, loss: crate::engine::event::QuorumLoss },
     /// The time that the owner with this expired session had to stop the package is over.
     EndStopWait { package: PackageName, session: SessionId },
     /// Turns two-node mode on or off.

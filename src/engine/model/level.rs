@@ -239,6 +239,10 @@ features! {
     MeasuredFenceDelay = EIGHTH,
     /// Without a fence device, a takeover waits for the old owner's stop of unprotected storage, and of services without a process.
     ConfirmedTakeovers = EIGHTH,
+    /// A full ledger keeps its newest events, however many packages it names.
+    NewestEvents = EIGHTH,
+    /// A promotion says whether writes may be lost, and a node reports a time without quorum.
+    IncidentDetails = EIGHTH,
 }
 
 impl State {
@@ -377,7 +381,7 @@ impl Command {
         match self {
             Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
             Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
-            Command::EndStopWait { .. } => Level::EIGHTH,
+            Command::EndStopWait { .. } | Command::ReportQuorumLoss { .. } => Level::EIGHTH,
             Command::ReportRestarts { .. } => Level::SEVENTH,
             Command::ReportLinks { .. } => Level::SEVENTH,
             Command::ChangeReplication { change: Change::ForcedStop { .. } | Change::AdoptStandby { .. }, .. } => {
@@ -509,7 +513,7 @@ mod tests {
             (
                 8,
                 "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance MeasuredFenceDelay \
-                 ConfirmedTakeovers",
+                 ConfirmedTakeovers NewestEvents IncidentDetails",
             ),
         ];
         let mut pinned = 0;

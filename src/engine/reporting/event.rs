@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::event_kind::EventKind;
-use crate::engine::marker::{Author, Marker, forced_stop, is_recovery};
+use crate::engine::marker::{Author, Marker, forced_stop, is_planned_restart_on, is_recovery};
 use crate::engine::reason::Reason;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
-/// Maximum number of events. Beyond it, the subject (a package or the cluster) with the most events loses its oldest.
+/// Maximum number of events in the state. [`crate::engine::ledger`] says which ones are evicted.
 pub const LEDGER_MAX: usize = 1000;
 /// Maximum length of a string in the state; longer ones are truncated.
 pub const TEXT_MAX_BYTES: usize = 500;
@@ -38,9 +38,72 @@ pub struct Event {
     /// In an owner's report: the resources that started or stopped since the previous one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<ResourceStep>,
+    /// From level 8 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Detail>,
+}
+
+/// Facts that only one kind of event has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Detail {
+    /// Of `promoting`.
+    Writes(Writes),
+    /// Of `quorum_outage`.
+    QuorumLoss(QuorumLoss),
+    /// Of `history_gap`.
+    Gap(Gap),
+}
+
+/// What a promotion means for the writes that the previous primary had acknowledged. The order is from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Writes {
+    /// The promoted copy was in sync.
+    Kept,
+    /// Replication is asynchronous.
+    MayBeLost,
+    /// The promoted copy is known to lack some.
+    Lost,
+}
+
+/// A time in which a node had no lease, because most voters did not answer. The durations end when the node reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumLoss {
+    /// Since the last heartbeat of any of the lost voters.
+    pub unheard_for: Millis,
+    /// Since the node's own lease ended.
+    pub unleased_for: Millis,
+    pub unreachable: Vec<NodeName>,
+}
+
+/// A period for which a node's history may lack events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// `None` if the node has no earlier event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<WallMillis>,
+    pub until: WallMillis,
 }
 
 impl Event {
+    /// Marks a gap in this node's history. It is not replicated.
+    pub(crate) fn gap(index: LogIndex, gap: Gap, cause: &str) -> Self {
+        Self {
+            index,
+            wall: gap.until,
+            package: None,
+            node: None,
+            what: EventKind::HistoryGap.word().to_owned(),
+            why: format!("the history of this node has a gap: {cause}").into(),
+            by: Author::Agent.to_string(),
+            timeline: None,
+            after: None,
+            steps: Vec::new(),
+            detail: Some(Detail::Gap(gap)),
+        }
+    }
+
     /// The kind that [`Event::what`] names.
     pub(crate) fn stored_kind(&self) -> EventKind {
         EventKind::from_word(&self.what)
@@ -72,6 +135,15 @@ impl Event {
     /// Whether the reason carries the marker.
     pub(crate) fn has(&self, marker: Marker) -> bool {
         matches!(&self.why, Reason::Words(text) if marker.marks(text))
+    }
+
+    /// Whether every-node resources are down on request or for an update, or the package leaves their node for that.
+    pub(crate) fn is_planned_restart(&self) -> bool {
+        match (&self.why, &self.node) {
+            (Reason::Unreached { why, .. }, _) => Marker::PlannedRestart.marks(why),
+            (Reason::Words(why), Some(node)) => is_planned_restart_on(node, why),
+            _ => false,
+        }
     }
 
     /// Whether the event reports the end of a problem, and has the same kind as the problem.

@@ -156,6 +156,8 @@ event_kinds! {
         TwoNode = "two_node", Own;
         Standalone = "standalone", Own;
         StandaloneEnded = "whole", Own;
+        QuorumOutage = "quorum_outage", Own;
+        HistoryGap = "history_gap", Own;
 
         // Fencing
         FenceSet = "fence_set", Own;

@@ -1,184 +1,34 @@
-//! Groups the ledger's events into incidents, such as a failover or restart, each with a breakdown of its duration.
+//! Groups events into incidents, such as a failover or restart, each with a breakdown of its duration.
+//!
+//! - `record`: the types of the result. `order`: returns them in order.
+//! - `expiry` and `quorum`: when the outages of a lost node, and those without quorum, began.
 
 mod expiry;
+mod order;
+mod quorum;
+mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use self::expiry::Expiries;
-use crate::engine::event::{Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline};
+use self::quorum::{OwnerLoss, QuorumLosses};
+pub(crate) use self::record::IncidentRecord;
+pub use self::record::{Incident, IncidentKind, IncidentOutcome, IncidentPhase, PhaseKind};
+use self::record::{REQUESTED, UPDATE};
+use crate::engine::WallMillis;
+use crate::engine::event::{Detail, Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline, Writes};
 use crate::engine::reason::Reason;
-use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
-/// One start, stop, move, failover or restart of a package.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Incident {
-    /// The index of the first entry. Incidents of several packages share it if one entry caused them.
-    pub id: LogIndex,
-    pub package: PackageName,
-    pub kind: IncidentKind,
-    /// The previous owner.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<NodeName>,
-    /// The new owner.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub to: Option<NodeName>,
-    /// The start, by the leader's wall clock. For a lost node, this is its last heartbeat.
-    pub since: WallMillis,
-    /// The end; `None` while in progress.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub until: Option<WallMillis>,
-    /// The downtime; `None` while in progress, or if the package was not expected to run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub away: Option<Millis>,
-    pub outcome: IncidentOutcome,
-    /// The cause, as text for the operator.
-    pub why: String,
-    /// The cause, as a machine-readable word.
-    pub reason: String,
-    /// The initiator: an operator, the leader's planner, or the owner.
-    pub by: String,
-    /// Ordered by start time.
-    pub phases: Vec<IncidentPhase>,
-    /// The number of phases dropped from the middle of the list, after many retries.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub left_out: u32,
-}
-
-/// An [`Incident`] with the fields that the released type lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IncidentRecord {
-    #[serde(flatten)]
-    pub incident: Incident,
-    /// The outage may have begun earlier. Nothing is recorded without quorum, and a restarted keeper has forgotten the heartbeats.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub away_is_lower_bound: bool,
-}
-
-impl IncidentRecord {
-    /// The words that precede the downtime.
-    pub(crate) fn qualifier(&self) -> &'static str {
-        if self.away_is_lower_bound { "at least " } else { "" }
-    }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires a reference")]
-fn is_zero(count: &u32) -> bool {
-    *count == 0
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum IncidentKind {
-    /// The package was started after running nowhere.
-    Start,
-    /// The package was halted.
-    Stop,
-    /// The package moved gracefully to another node.
-    Move,
-    /// The owner was lost, or the package failed on it.
-    Failover,
-    /// A resource or the whole package was restarted in place, or the running package was updated; `reason` is then `update`.
-    Restart,
-}
-
-impl IncidentKind {
-    pub fn word(self) -> &'static str {
-        self.into()
-    }
-}
-
-/// The status or result of an incident.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum IncidentOutcome {
-    /// In progress.
-    UnderWay,
-    /// The package runs.
-    Running,
-    /// The package stopped as intended.
-    Stopped,
-    /// The owner could not stop the package, and still holds it.
-    Held,
-    /// Another incident began before this one ended.
-    Interrupted,
-}
-
-impl IncidentOutcome {
-    pub fn word(self) -> &'static str {
-        match self {
-            IncidentOutcome::UnderWay => "under way",
-            IncidentOutcome::Running => "running",
-            IncidentOutcome::Stopped => "stopped",
-            IncidentOutcome::Held => "held",
-            IncidentOutcome::Interrupted => "interrupted",
-        }
-    }
-}
-
-/// A timed part of an incident.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IncidentPhase {
-    pub what: PhaseKind,
-    /// The affected resource, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resource: Option<ResourceName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<NodeName>,
-    /// The offset from the start of the incident.
-    pub began: Millis,
-    pub took: Millis,
-    /// The error, for a failure.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
-}
-
-/// The `reason` of an update and of `pkgctl restart`. Released clients could not decode a new [`IncidentKind`].
-const UPDATE: &str = "update";
-const REQUESTED: &str = "asked";
-
-/// Maximum number of phases per incident. The first [`FIRST_PHASES`] and the most recent ones are kept.
-const PHASES_MAX: usize = 60;
-const FIRST_PHASES: usize = 20;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum PhaseKind {
-    /// From the owner's last renewal until the failure was detected.
-    Silence,
-    /// Until a majority agreed to expire the lease.
-    Agreement,
-    /// Until the package was assigned.
-    Assignment,
-    /// A resource went down.
-    Stop,
-    /// A resource came up.
-    Start,
-    /// A resource failed.
-    Failure,
-}
-
-impl PhaseKind {
-    pub fn word(self) -> &'static str {
-        match self {
-            PhaseKind::Silence => "failure detection",
-            PhaseKind::Agreement => "waiting for lease expiry",
-            PhaseKind::Assignment => "waiting for an owner",
-            PhaseKind::Stop => "stopping",
-            PhaseKind::Start => "starting",
-            PhaseKind::Failure => "failed",
-        }
-    }
-}
+/// An update or restart that has not touched the owner's resources for this long is complete.
+const PLANNED_WITHIN_MS: u64 = 60 * 60 * 1000;
 
 /// Builds incidents from events, which must be read in log order.
 #[derive(Clone, Debug, Default)]
 pub struct Incidents {
     packages: BTreeMap<PackageName, PackageTracker>,
     expiries: Expiries,
+    quorum: QuorumLosses,
     over: Vec<IncidentRecord>,
 }
 
@@ -186,6 +36,7 @@ pub struct Incidents {
 #[derive(Clone, Debug, Default)]
 struct PackageTracker {
     owner: Option<NodeName>,
+    owned_since: Option<WallMillis>,
     open: Option<Incident>,
     /// An update or restart that has not touched the owner's resources. It counts as complete unless it does.
     planned: Option<Incident>,
@@ -193,6 +44,10 @@ struct PackageTracker {
     down_since: Option<WallMillis>,
     /// The current downtime may have begun before `down_since`.
     is_start_unknown: bool,
+    /// Set if the current downtime began with the end of the owner's session.
+    owner_loss: Option<OwnerLoss>,
+    /// The worst promotion of the open incident.
+    writes: Option<Writes>,
     /// When the last of its resources came up.
     up_at: Option<WallMillis>,
     /// The resources that have failed and not yet restarted.
@@ -220,22 +75,47 @@ enum Origin {
 impl Incidents {
     /// Processes the next event.
     pub fn read(&mut self, event: &Event) {
-        let Some(package) = &event.package else { return self.expiries.read(event) };
-        let tracker = self.packages.entry(package.clone()).or_default();
+        let Some(package) = &event.package else { return self.read_cluster(event) };
+        let first = || PackageTracker { owner: previous_owner(event).cloned(), ..PackageTracker::default() };
+        let tracker = self.packages.entry(package.clone()).or_insert_with(first);
+        self.over.extend(tracker.take_stale_planned(event.wall).map(IncidentRecord::from));
         // If the package was already down, its downtime has a known start.
-        let loses_owner =
-            matches!(event.stored_kind(), EventKind::TakenOver | EventKind::Unowned) && tracker.owner.is_some();
-        tracker.is_start_unknown |= loses_owner && tracker.down_since.is_none() && !self.expiries.is_timed(event);
-        let mut over: Vec<Incident> = tracker.read_planned(package, event).into_iter().collect();
-        over.extend(tracker.read(package, event, self.expiries.timeline(event)));
+        if let Some(owner) = tracker.owner.clone()
+            && matches!(event.stored_kind(), EventKind::TakenOver | EventKind::Unowned)
+            && tracker.down_since.is_none()
+        {
+            tracker.is_start_unknown |= !self.expiries.is_timed(event);
+            tracker.owner_loss =
+                Some(OwnerLoss { index: event.index, at: event.wall, owner, owned_since: tracker.owned_since });
+        }
+        self.over.extend(tracker.read_planned(package, event).map(IncidentRecord::from));
+        let over = tracker.read(package, event, self.expiries.timeline(event));
+        self.over.extend(over.map(|incident| tracker.record(incident)));
         if tracker.open.is_some() {
-            over.extend(tracker.take_planned());
+            self.over.extend(tracker.take_planned().map(IncidentRecord::from));
         }
-        for incident in over {
-            let away_is_lower_bound = tracker.is_start_unknown && incident.away.is_some();
-            self.over.push(IncidentRecord { incident, away_is_lower_bound });
+        if tracker.down_since.is_none() {
+            tracker.is_start_unknown = false;
+            tracker.owner_loss = None;
         }
-        tracker.is_start_unknown &= tracker.down_since.is_some();
+        if event.stored_kind() == EventKind::Deleted {
+            self.packages.remove(package);
+        }
+    }
+
+    fn read_cluster(&mut self, event: &Event) {
+        self.expiries.read(event);
+        self.quorum.read(event);
+        if event.stored_kind() != EventKind::HistoryGap {
+            return;
+        }
+        // How the open incidents ended is unknown, and so are the present owners.
+        for mut tracker in std::mem::take(&mut self.packages).into_values() {
+            let interrupted =
+                |open: Incident| Incident { until: Some(open.since), outcome: IncidentOutcome::Interrupted, ..open };
+            let open = tracker.open.take().map(interrupted);
+            self.over.extend(open.or_else(|| tracker.take_planned()).map(IncidentRecord::from));
+        }
     }
 
     /// Removes and returns the incidents that have finished since the last call.
@@ -247,21 +127,36 @@ impl Incidents {
     pub fn finish(self) -> Vec<Incident> {
         self.into_records().into_iter().map(|record| record.incident).collect()
     }
+}
 
-    pub(crate) fn into_records(self) -> Vec<IncidentRecord> {
-        let open = self.packages.into_values().filter_map(|mut tracker| tracker.take_planned().or(tracker.open));
-        let mut all = self.over;
-        all.extend(open.map(|incident| IncidentRecord { incident, away_is_lower_bound: false }));
-        all.sort_by_cached_key(|record| (record.incident.id, record.incident.package.clone()));
-        // Steps are reported on completion, which is not always the order in which they began.
-        for record in &mut all {
-            record.incident.phases.sort_by_key(|phase| phase.began);
-        }
-        all
+/// The owner before an event, if the event names it. The events of its assignment may be older than those that are read.
+fn previous_owner(event: &Event) -> Option<&NodeName> {
+    match (event.stored_kind(), &event.why) {
+        (EventKind::Unowned, _) => event.node.as_ref(),
+        (
+            EventKind::TakenOver | EventKind::Moving,
+            Reason::Silent { owner, .. }
+            | Reason::Unheard { owner, .. }
+            | Reason::Leaves { owner, .. }
+            | Reason::Unreached { owner, .. }
+            | Reason::Home { owner, .. }
+            | Reason::Asked { from: owner, .. },
+        ) => Some(owner),
+        _ => None,
     }
 }
 
 impl PackageTracker {
+    /// Adds what the tracker knows to an incident that was open until now.
+    fn record(&mut self, incident: Incident) -> IncidentRecord {
+        // A switchover hands over all writes, unless it is known not to.
+        let writes =
+            self.writes.take().filter(|writes| incident.kind == IncidentKind::Failover || *writes == Writes::Lost);
+        let away_is_lower_bound = self.is_start_unknown && incident.away.is_some();
+        let owner_loss = self.owner_loss.clone().filter(|lost| lost.index <= incident.id);
+        IncidentRecord { incident, away_is_lower_bound, writes, owner_loss }
+    }
+
     /// Follows updates and requested restarts. Returns the previous one if the event supersedes it.
     fn read_planned(&mut self, package: &PackageName, event: &Event) -> Option<Incident> {
         let kind = event.stored_kind();
@@ -295,8 +190,24 @@ impl PackageTracker {
                 self.open = Some(Incident { from: event.node.clone(), ..planned });
                 None
             }
+            // The restart has reached the owner's every-node resources. The package leaves first if it can.
+            EventKind::EveryNodeUnhealthy | EventKind::Moving
+                if event.is_planned_restart() && (kind == EventKind::Moving || event.node == self.owner) =>
+            {
+                match self.planned.take() {
+                    Some(planned) => self.open = Some(Incident { from: self.owner.clone(), ..planned }),
+                    None => drop(self.begin(package, event, IncidentKind::Restart, None)),
+                }
+                self.origin = Origin::Planned;
+                None
+            }
             _ => None,
         }
+    }
+
+    fn take_stale_planned(&mut self, now: WallMillis) -> Option<Incident> {
+        self.planned.as_ref().filter(|planned| planned.since.0.saturating_add(PLANNED_WITHIN_MS) < now.0)?;
+        self.take_planned()
     }
 
     /// Storing the definition of a package without an owner is no incident.
@@ -312,7 +223,7 @@ impl PackageTracker {
         match event.stored_kind() {
             EventKind::TakenOver => {
                 let over = self.begin(package, event, IncidentKind::Failover, timeline);
-                self.set_owner(node);
+                self.set_owner(node, event.wall);
                 return over;
             }
             // A halted package does not fail over.
@@ -327,6 +238,8 @@ impl PackageTracker {
                 self.owner = None;
                 return over;
             }
+            // It belongs to the open restart.
+            EventKind::Moving if event.is_planned_restart() => {}
             // The package leaves a node where clients cannot reach it. The downtime began with the open incident.
             EventKind::Moving if matches!(event.why, Reason::Unreached { .. }) && self.open.is_some() => {
                 if let Some(open) = &mut self.open {
@@ -360,7 +273,7 @@ impl PackageTracker {
                     };
                     self.record_steps(event);
                     // An agent that has restarted since the failure reports no steps, so the beginning is unknown.
-                    if self.down_since.is_none() {
+                    if self.down_since.is_none() && !event.is_planned_restart() {
                         self.down_since = Some(event.wall);
                         self.is_start_unknown = true;
                     }
@@ -370,6 +283,8 @@ impl PackageTracker {
             EventKind::EveryNodeHealthy => {
                 self.unhealthy.retain(|unhealthy| Some(unhealthy) != node.as_ref());
                 if self.owner.is_some() && node == self.owner && self.open.is_some() && self.is_up {
+                    // The other resources were up earlier. A resource that recovers without a restart reports no step.
+                    self.up_at = None;
                     self.record_steps(event);
                     return self.end(event, IncidentOutcome::Running);
                 }
@@ -388,15 +303,18 @@ impl PackageTracker {
                     }
                     None => self.begin(package, event, IncidentKind::Start, None),
                 };
-                self.set_owner(node);
+                self.set_owner(node, event.wall);
                 return over;
             }
-            EventKind::Moved => self.set_owner(node),
+            EventKind::Moved => self.set_owner(node, event.wall),
             EventKind::Released | EventKind::Failed => {
                 if event.stored_kind() == EventKind::Failed {
                     match &mut self.open {
                         // The restart in place has failed.
-                        Some(open) if open.kind == IncidentKind::Restart => open.kind = IncidentKind::Failover,
+                        Some(open) if open.kind == IncidentKind::Restart => {
+                            open.kind = IncidentKind::Failover;
+                            open.why = format!("{}; before that: {}", event.why, open.why);
+                        }
                         Some(open) => open.add_cause(&event.why.to_string()),
                         None => drop(self.begin(package, event, IncidentKind::Failover, None)),
                     }
@@ -437,9 +355,13 @@ impl PackageTracker {
                 }
             }
             EventKind::Deleted => {
-                let over = self.end(event, IncidentOutcome::Stopped);
-                *self = Self::default();
-                return over;
+                return self.end(event, IncidentOutcome::Stopped);
+            }
+            EventKind::Promoting
+                if let Some(Detail::Writes(writes)) = event.detail
+                    && self.open.is_some() =>
+            {
+                self.writes = self.writes.max(Some(writes));
             }
             _ => {}
         }
@@ -546,7 +468,8 @@ impl PackageTracker {
     }
 
     /// Records a new owner.
-    fn set_owner(&mut self, node: Option<NodeName>) {
+    fn set_owner(&mut self, node: Option<NodeName>, since: WallMillis) {
+        self.owned_since = Some(since);
         if let Some(open) = &mut self.open {
             open.to.clone_from(&node);
             if self.origin == Origin::Indirect && open.kind == IncidentKind::Restart && open.from != node {
@@ -602,46 +525,6 @@ impl PackageTracker {
             Some(_) | None => None,
         };
         Some(Incident { until: Some(until.max(over.since)), away, outcome, ..over })
-    }
-}
-
-impl Incident {
-    /// The kind, with updates distinguished from restarts.
-    pub(crate) fn label(&self) -> &'static str {
-        if self.kind == IncidentKind::Restart && self.reason == UPDATE { UPDATE } else { self.kind.word() }
-    }
-
-    fn add(&mut self, phase: IncidentPhase) {
-        self.phases.push(phase);
-        if self.phases.len() > PHASES_MAX {
-            self.phases.remove(FIRST_PHASES);
-            self.left_out += 1;
-        }
-    }
-
-    /// Appends a further problem to the cause, unless it is a repetition.
-    fn add_cause(&mut self, cause: &str) {
-        if self.why.len() < TEXT_MAX_BYTES && !self.why.contains(cause) {
-            self.why = format!("{}; {cause}", self.why);
-        }
-    }
-
-    /// Replaces the cause with that of a later, more informative event.
-    fn explained_by(&mut self, event: &Event) {
-        self.why = event.why.to_string();
-        event.why.word().clone_into(&mut self.reason);
-        self.by.clone_from(&event.by);
-    }
-
-    /// Adds an assignment phase from the end of the latest phase to `until`.
-    fn waited_for_an_owner(&mut self, until: WallMillis) {
-        let began = self.phases.iter().map(|phase| Millis(phase.began.0 + phase.took.0)).max().unwrap_or_default();
-        let took = Millis(self.since_until(until).0.saturating_sub(began.0));
-        self.add(IncidentPhase { what: PhaseKind::Assignment, resource: None, node: None, began, took, why: None });
-    }
-
-    fn since_until(&self, wall: WallMillis) -> Millis {
-        Millis(wall.0.saturating_sub(self.since.0))
     }
 }
 

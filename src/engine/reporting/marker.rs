@@ -104,6 +104,11 @@ pub(crate) fn forced_stop(note: &str) -> Option<(&str, &str)> {
     Some((resource, detail.strip_prefix(Marker::ForcedStop.text())?))
 }
 
+/// Whether the reason of an `ill` event reports a planned restart of the every-node resources on that node.
+pub(crate) fn is_planned_restart_on(node: &NodeName, why: &str) -> bool {
+    why.strip_prefix(&format!("on {node}: ")).is_some_and(|note| Marker::PlannedRestart.marks(note))
+}
+
 /// Whether the reason of a `watchdog` or `interfaces` event reports that the node has no such problem.
 pub(crate) fn is_recovery(node: &NodeName, why: &str) -> bool {
     let of_watchdog = |level| {

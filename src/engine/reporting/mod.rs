@@ -2,6 +2,7 @@
 //! stops or moves a package.
 //!
 //! - [`event`], [`reason`] and [`ledger`]: the event log. [`incident`]: failovers, switchovers and restarts derived from it.
+//! - [`recent`]: the events that this node has applied, on their way to its history. [`scan`]: a selection from that history.
 //! - `event_kind`: the table of all kinds of event.
 //! - `serving`: whether a package serves its clients. [`recovery`]: the stored facts about failures that it needs.
 //! - [`view`]: package status. [`outage`]: when an outage is announced. [`notice`]: notifications.
@@ -20,6 +21,8 @@ pub mod outage;
 pub mod output;
 pub(crate) mod package_log;
 pub mod reason;
+pub mod recent;
 pub mod recovery;
+pub mod scan;
 pub(crate) mod serving;
 pub mod view;

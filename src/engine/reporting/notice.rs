@@ -1,15 +1,16 @@
-//! Selects the ledger events to send as notifications. The events of one log entry form one notification.
+//! Selects the events to send as notifications. The events of one log entry form one notification.
 
 mod alert;
 mod all_clear;
+mod outbox;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::alert::Alert;
-use self::all_clear::OpenProblems;
+pub(crate) use self::outbox::Outbox;
 pub use super::event_kind::EVENTS;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::marker::Marker;
@@ -66,6 +67,7 @@ impl Event {
             return Severity::Info;
         }
         match kind {
+            EventKind::HistoryGap | EventKind::QuorumOutage => Severity::Warning,
             EventKind::Moved if self.why.is_failover() => Severity::Warning,
             EventKind::Expired | EventKind::Interfaces | EventKind::Unready | EventKind::FenceUnready
                 if self.has(Marker::PlannedDowntime) =>
@@ -134,63 +136,18 @@ impl Choice {
     /// The notifications for the events after index `after`, in order; a long backlog becomes one summary. A package's
     /// failure on a node is notified only once, until it runs again or an operator issues `run`.
     pub fn notices<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Notice> {
-        let mut entries: BTreeMap<LogIndex, Vec<(&Event, Severity)>> = BTreeMap::new();
-        let mut repetitions = Repetitions::default();
-        let mut open = OpenProblems::default();
-        for event in events {
-            let chosen = self.takes(event);
-            let is_all_clear = !open.advance(event, chosen).is_empty();
-            let is_repeated = repetitions.advance(event);
-            if event.index <= after || is_repeated {
-                continue;
-            }
-            if let Some(severity) = chosen.or(is_all_clear.then_some(Severity::Info)) {
-                entries.entry(event.index).or_default().push((event, severity));
-            }
-        }
-        let notices: Vec<Notice> = entries.into_values().filter_map(|entry| notice_for_entry(&entry)).collect();
-        if notices.len() > SINGLE_MAX { summary(&notices).into_iter().collect() } else { notices }
+        let mut outbox = Outbox::of_notices(self.clone());
+        outbox.delivered(after);
+        events.for_each(|event| outbox.read(event));
+        outbox.pending().into_iter().map(|alert| alert.notice).collect()
     }
 }
 
-/// Recognizes events that only repeat a problem.
-#[derive(Default)]
-struct Repetitions<'e> {
-    /// Each package's failures since it last ran.
-    failed: BTreeSet<(&'e PackageName, &'e NodeName)>,
-    last_kind: BTreeMap<&'e PackageName, EventKind>,
-}
-
-impl<'e> Repetitions<'e> {
-    /// Takes the next event, and returns whether it is a repetition.
-    fn advance(&mut self, event: &'e Event) -> bool {
-        let Some(package) = &event.package else { return false };
-        let kind = event.kind();
-        // These concern a former owner, and can fall between the two `unowned` events of one failover.
-        if matches!(kind, EventKind::StopOwed | EventKind::StopConfirmed) {
-            return false;
-        }
-        let previous = self.last_kind.insert(package, kind);
-        match (kind, &event.node) {
-            // The end of a wait for fencing is recorded as `unowned` too, but is not a new problem.
-            (EventKind::Unowned, _) => previous == Some(EventKind::Unowned),
-            (EventKind::Failed, Some(node)) => !self.failed.insert((package, node)),
-            // Each retry of a failed start may end in another forced stop.
-            (EventKind::Forced, Some(node)) => self.failed.contains(&(package, node)),
-            (EventKind::Running | EventKind::Run, _) => {
-                self.failed.retain(|(other, _)| *other != package);
-                false
-            }
-            _ => false,
-        }
-    }
-}
-
-fn notice_for_entry(entry: &[(&Event, Severity)]) -> Option<Notice> {
+fn notice_for_entry(entry: &[(Event, Severity)]) -> Option<Notice> {
     let (first, _) = entry.first()?;
     let mut sentences: Vec<String> = Vec::new();
     let (of_packages, others): (Vec<&Event>, Vec<&Event>) =
-        entry.iter().map(|(event, _)| *event).partition(|e| e.package.is_some());
+        entry.iter().map(|(event, _)| event).partition(|e| e.package.is_some());
     sentences.extend(others.iter().map(|event| event.why.to_string()));
     for event in of_packages.iter().take(NAMED_MAX) {
         let package = event.package.as_ref().map_or_default(ToString::to_string);
@@ -220,7 +177,7 @@ fn notice_for_entry(entry: &[(&Event, Severity)]) -> Option<Notice> {
 }
 
 /// Combines a backlog into one notification.
-fn summary(notices: &[Notice]) -> Option<Notice> {
+fn summary(notices: &[&Notice]) -> Option<Notice> {
     let last = notices.last()?;
     let worst = notices.iter().max_by_key(|notice| notice.severity)?;
     let each = |of: fn(&Notice) -> &BTreeSet<String>| notices.iter().flat_map(|notice| of(notice).clone()).collect();
@@ -351,7 +308,7 @@ mod tests {
     #[test]
     fn a_backlog_is_summarized_by_its_most_severe_event() {
         let mut events: Vec<Event> = (1..=40).map(|at| event(at, "taken_over", "a")).collect();
-        events.insert(5, event(100, "held", "b"));
+        events.push(event(100, "held", "b"));
         let rendered = rendered(&Choice::default(), &events);
         assert_eq!(
             rendered,

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::marker::PhantomData;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use async_channel::Sender;
 use futures::{Stream, TryStreamExt};
@@ -15,6 +15,7 @@ use super::types::{
 };
 use crate::engine::Applied;
 use crate::engine::lease::Rules;
+use crate::engine::recent::RecentEvents;
 use crate::raft::applied::AppliedState;
 use crate::raft::compact::LOOK_EVERY;
 use crate::raft::feed::Feed;
@@ -23,7 +24,7 @@ use crate::raft::watched::Watched;
 
 /// The applied state, shared between the state machine and its readers.
 pub struct Shared {
-    /// Lock order: this lock first, then any subscriber's queue in the feed.
+    /// Lock order: this lock first, then `events` or any subscriber's queue in the feed.
     pub applied: Arc<RwLock<AppliedState>>,
     /// The subscribers to applied entries.
     pub feed: Feed,
@@ -31,6 +32,14 @@ pub struct Shared {
     pub watched: Watched,
     /// The lease rules that `apply` enforces. Only simulations disable any.
     pub rules: Rules,
+    /// The events on their way to the history.
+    pub events: Mutex<RecentEvents>,
+}
+
+impl Shared {
+    pub fn events(&self) -> MutexGuard<'_, RecentEvents> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The state machine.
@@ -77,7 +86,9 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
             let record = record(entry);
             let reply = {
                 let mut applied = self.shared.applied.write().unwrap_or_else(PoisonError::into_inner);
-                let Applied { reply, facts, touched } = applied.apply(&self.shared.rules, record.mark, &record.payload);
+                let Applied { reply, facts, touched, events } =
+                    applied.apply(&self.shared.rules, record.mark, &record.payload);
+                self.shared.events().extend(events);
                 self.shared.feed.record(&record.payload);
                 if record.payload.is_about_keys() {
                     self.shared.feed.quiet()
@@ -120,6 +131,7 @@ impl<Rt: AsyncRuntime> RaftStateMachine<Types<Rt>> for Machine<Rt> {
         let replaced = {
             let mut applied = self.shared.applied.write().unwrap_or_else(PoisonError::into_inner);
             let replaced = std::mem::replace(&mut *applied, snapshot.into());
+            self.shared.events().skip(&replaced.state, &applied.state);
             self.shared.feed.whole();
             self.shared.watched.replaced(applied.state.applied);
             replaced

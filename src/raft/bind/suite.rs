@@ -37,6 +37,7 @@ impl<T: Table, Rt: AsyncRuntime> StoreBuilder<Types<Rt>, RaftLog<Rt>, Machine<Rt
             DiskTime::Simulated(latency) => writer.spawn_task::<Rt>(latency),
         }
         let shared = Arc::new(Shared {
+            events: std::sync::Mutex::default(),
             applied: Arc::new(RwLock::default()),
             feed: Feed::default(),
             watched: Watched::new(LogIndex(0)),

@@ -57,3 +57,52 @@ fn every_node_reports_the_phases_of_a_failover_a_move_and_a_restart() {
         bench.until("a node tells the same", || incidents(&bench, node).contains(&failover));
     }
 }
+
+#[lab]
+fn an_outage_without_quorum_has_its_real_beginning_and_cause_on_every_node() {
+    const WITHOUT_QUORUM: Duration = Duration::from_secs(12);
+    let Some(bench) = Bench::new_with_short_leases(&["n1", "n2", "n3"]) else { return };
+    bench.make_leader("n1");
+    bench.lab.power_off("n2").unwrap();
+    let lost = bench.lab.power_off("n1").unwrap();
+    bench.until("the outage has lasted", || Moment::now().since(lost) > WITHOUT_QUORUM);
+    for node in ["n1", "n2"] {
+        bench.lab.power_on(node).unwrap();
+    }
+    bench.wait_for_all_nodes();
+    for node in ["n1", "n2", "n3"] {
+        let is_explained = |incident: &Value| incident["away"].is_u64() && incident["away_is_lower_bound"].is_null();
+        bench.until("the outage is dated", || incidents(&bench, node).last().is_some_and(is_explained));
+        let all = incidents(&bench, node);
+        assert_eq!(all[1]["why"], "quorum was lost: n3 could not reach n1, n2", "{all:?}");
+        let away = Duration::from_millis(all.last().unwrap()["away"].as_u64().unwrap());
+        assert!((WITHOUT_QUORUM..Moment::now().since(lost) + Duration::from_secs(1)).contains(&away), "{all:?}");
+    }
+}
+
+#[lab]
+fn the_history_names_a_failed_restart_a_planned_restart_and_a_shutdown() {
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
+    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    // Only the program's second start fails.
+    let scratch = bench.lab.scratch().display();
+    let script = format!("mkdir {scratch}/first || ! mkdir {scratch}/second || exit 7; exec sleep 1000");
+    bench.run_definition(&format!(
+        "name = 'testpkg1'\nnodes = ['n1', 'n2', 'n3']\n\
+         [[resource]]\nname = 'proxy'\nkind = 'program'\ncommand = ['/bin/sleep', '2000']\non = 'every-node'\n\
+         [[resource]]\nname = 'app'\nkind = 'program'\ncommand = ['/bin/sh', '-c', '{script}']\nrestarts = 1\n"
+    ));
+    bench.signal_role("n1", "1000", Signal::SIGKILL);
+    let failover = last(&bench, "n3", "failover");
+    assert!(failover["why"].to_string().contains("exit code 7"), "{failover}");
+
+    let known = incidents(&bench, "n3").len();
+    bench.ctl("n3", &["restart", "testpkg1"]);
+    let new = incidents(&bench, "n3").split_off(known);
+    assert!(!new.is_empty() && new.iter().all(|it| it["kind"] == "restart" && it["reason"] == "asked"), "{new:?}");
+
+    let owner = bench.owner();
+    bench.ctl(&owner, &["node", "leave"]);
+    let moved = last(&bench, "n1", "move");
+    assert!(moved["why"].to_string().contains(&format!("{owner} is shutting down")), "{moved}");
+}

@@ -3,6 +3,7 @@
 mod audit;
 mod doctor;
 mod drift;
+pub mod events;
 mod health;
 mod history;
 mod metrics;

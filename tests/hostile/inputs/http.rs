@@ -17,10 +17,10 @@ use pkgctl::api::routes::{LocalBackend, local_routes, routes};
 use pkgctl::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, StandalonePlan, StandaloneRequest};
 use pkgctl::api::types::{Examined, Failure, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use pkgctl::engine::check::consistent;
-use pkgctl::engine::event::Event;
 use pkgctl::engine::fence::call::{FenceAsk, FenceSaid};
 use pkgctl::engine::kv::Range;
 use pkgctl::engine::planner::Note;
+use pkgctl::engine::scan::{EventStream, Scan};
 use pkgctl::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis, apply};
 use pkgctl::net::http::{Caller, serve_stream};
 use pkgctl::net::identity::Authority;
@@ -101,8 +101,9 @@ impl Backend for StubBackend {
         WallMillis(1_000_000)
     }
 
-    async fn history(&self, _since: WallMillis) -> Vec<Event> {
-        self.read(|state| state.events.iter().cloned().collect())
+    fn history(&self, scan: Scan) -> EventStream {
+        let events = self.read(|state| state.events.iter().filter(|event| scan.selects(event)).cloned().collect());
+        Box::pin(futures::stream::iter([events]))
     }
 
     fn figures(&self) -> Figures {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::engine::everywhere::{LocalHealth, LocalReport};
 use crate::engine::outage::{OutageDetector, ServiceDetector};
+use crate::engine::recent::RecentEvents;
 
 const NONE: [&str; 0] = [];
 
@@ -130,9 +131,13 @@ fn an_unresponsive_owner_that_keeps_its_session_is_an_outage() {
     let (mut log, _, mut outages) = running(Log::three());
     let silent = [log.state.packages[&p1()].owner.as_ref().unwrap().session].into();
     let mut detector = ServiceDetector::default();
-    assert!(detector.advance(&log.state, &silent, Duration::from_secs(1)).is_empty());
-    log.say(Command::ReportService { problems: detector.advance(&log.state, &silent, Duration::from_secs(60)) });
+    assert!(detector.advance(&log.state, &RecentEvents::default(), &silent, Duration::from_secs(1)).is_empty());
+    log.say(Command::ReportService {
+        problems: detector.advance(&log.state, &RecentEvents::default(), &silent, Duration::from_secs(60)),
+    });
     assert_eq!(pass(&mut log, &mut outages, 10), ["unavailable"]);
-    log.say(Command::ReportService { problems: detector.advance(&log.state, &[].into(), Duration::from_secs(1)) });
+    log.say(Command::ReportService {
+        problems: detector.advance(&log.state, &RecentEvents::default(), &[].into(), Duration::from_secs(1)),
+    });
     assert_eq!(pass(&mut log, &mut outages, 10), ["available"]);
 }

@@ -235,6 +235,11 @@ fn owners() -> impl Strategy<Value = Command> {
         }),
         (package_name(), number(), prop::option::of(".{0,600}"))
             .prop_map(|(package, node, problem)| Command::ReportReadiness { package, node: NodeId(node), problem }),
+        (number(), number()).prop_map(|(node, ms)| {
+            let (unheard_for, unleased_for) = (Millis(ms), Millis(ms));
+            let loss = crate::engine::event::QuorumLoss { unheard_for, unleased_for, unreachable: vec![node_name(0)] };
+            Command::ReportQuorumLoss { node: NodeId(node), loss }
+        }),
         (number(), number()).prop_map(|(node, ms)| Command::ReportPowerOff { node: NodeId(node), took: Millis(ms) }),
         (package_name(), number()).prop_map(|(package, id)| Command::EndStopWait { package, session: SessionId(id) }),
         package_name().prop_map(|package| Command::WarnOfMaintenance {

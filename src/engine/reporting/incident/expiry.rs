@@ -26,6 +26,8 @@ impl Expiries {
         match (event.stored_kind(), &event.node) {
             (EventKind::Expired, _) => self.latest = event.timeline.map(|timeline| (event.index, timeline)),
             (EventKind::Created | EventKind::Joined, Some(node)) => drop(self.joining.insert(node.clone())),
+            // A keeper that has restarted can expire sessions before it has registered its own.
+            (EventKind::VoterUp, Some(node)) if !self.joining.contains(node) => self.returned_at = Some(event.wall),
             (EventKind::Session, Some(node)) => {
                 let is_first_session = self.joining.remove(node);
                 if !is_first_session {

@@ -1,6 +1,9 @@
 //! Incidents from scripted events.
 
 use super::*;
+use crate::engine::LogIndex;
+use crate::engine::event::{Gap, QuorumLoss};
+use crate::engine::marker::Marker;
 use crate::engine::reason::Reason;
 
 /// Parses `time kind node: steps`, where each step is `name end ago took`.
@@ -31,7 +34,19 @@ fn event(line: &str) -> Event {
         _ => format!("{what} because").into(),
     };
     let what = what.trim_end_matches("_unreached").to_owned();
-    Event { index: LogIndex(wall.0), wall, package, node, what, why, by: "me".into(), timeline, after: None, steps }
+    Event {
+        index: LogIndex(wall.0),
+        wall,
+        package,
+        node,
+        what,
+        why,
+        by: "me".into(),
+        timeline,
+        after: None,
+        steps,
+        detail: None,
+    }
 }
 
 /// Renders one line per incident and one per phase.
@@ -233,4 +248,131 @@ fn a_halt_keeps_the_downtime_of_the_outage_that_it_ends() {
 fn an_every_node_failure_without_steps_is_downtime() {
     let lines = render(&[&RUNS[..], &["5000 ill n1", "9000 well n1: app up 0 10"]].concat());
     assert_eq!(lines[4], "5000 restart n1>- 5000..9000 away 4000, running");
+}
+
+/// The incidents after the first start.
+fn records(events: impl IntoIterator<Item = Event>) -> Vec<IncidentRecord> {
+    let mut incidents = Incidents::default();
+    RUNS.map(event).into_iter().chain(events).for_each(|event| incidents.read(&event));
+    incidents.into_records().split_off(1)
+}
+
+fn of_cluster(line: &str, detail: Option<Detail>) -> Event {
+    Event { package: None, detail, ..event(line) }
+}
+
+/// At 51 s, `node` reports that it has had no lease since 11.5 s.
+fn quorum_report(node: &str, unreachable: [&str; 2]) -> Event {
+    let unreachable = unreachable.map(|name| name.parse().unwrap()).to_vec();
+    let loss = QuorumLoss { unheard_for: Millis(41_000), unleased_for: Millis(39_500), unreachable };
+    of_cluster(&format!("51000 quorum_outage {node}"), Some(Detail::QuorumLoss(loss)))
+}
+
+#[test]
+fn an_outage_without_quorum_begins_when_a_survivor_saw_it_whenever_that_is_reported() {
+    let returns = ["50000 unowned n1", "50010 assigned n1", "50300 running n1: app up 0 10"].map(event);
+    assert!(records(returns.clone())[0].away_is_lower_bound);
+    for (survivor, unreachable, since) in [("n3", ["n1", "n2"], 10_000), ("n1", ["n2", "n3"], 11_500)] {
+        for position in 0..=returns.len() {
+            let mut events = returns.to_vec();
+            events.insert(position, quorum_report(survivor, unreachable));
+            // A later crash has its own cause.
+            events.extend(["55000 taken_over n2", "55100 running n2: app up 0 10"].map(event));
+            let [outage, crash] = &records(events)[..] else { panic!("not two incidents") };
+            let incident = &outage.incident;
+            assert_eq!((incident.since.0, incident.away), (since, Some(Millis(50_300 - since))));
+            assert_eq!(incident.why, format!("quorum was lost: {survivor} could not reach {}", unreachable.join(", ")));
+            assert!(!outage.away_is_lower_bound && incident.reason == "quorum_lost");
+            assert_eq!(crash.incident.away, Some(Millis(1500)));
+        }
+    }
+}
+
+#[test]
+fn a_node_that_was_only_isolated_explains_no_failover() {
+    let expired = Event { timeline: Some(Timeline::default()), ..of_cluster("11600 expired n3", None) };
+    let crash = ["30000 taken_over n2", "30100 running n2: app up 0 10"].map(event);
+    let all = records([&[expired][..], &crash, &[quorum_report("n3", ["n1", "n2"])]].concat());
+    assert_eq!((all[0].incident.away, all[0].incident.why.as_str()), (Some(Millis(1500)), "taken_over because"));
+}
+
+#[test]
+fn a_failover_names_the_failure_that_decided_it() {
+    let events =
+        ["3000 report n1: app failed 0 0", "4000 failed n1", "4010 assigned n2", "4100 running n2: app up 0 5"];
+    assert_eq!(records(events.map(event))[0].incident.why, "failed because; before that: report because");
+}
+
+#[test]
+fn a_failover_says_whether_writes_may_be_lost_and_a_move_only_a_known_loss() {
+    for (begins, writes, shown) in [
+        ("5000 taken_over n2", Writes::Kept, true),
+        ("5000 taken_over n2", Writes::MayBeLost, true),
+        ("5000 moving n2", Writes::MayBeLost, false),
+        ("5000 moving n2", Writes::Lost, true),
+    ] {
+        let promoting = Event { detail: Some(Detail::Writes(writes)), ..event("5010 promoting n2") };
+        let all = records([event(begins), promoting, event("5100 running n2"), event("9000 taken_over n1")]);
+        assert_eq!((all[0].writes, all[1].writes), (shown.then_some(writes), None));
+    }
+}
+
+#[test]
+fn a_planned_restart_of_every_node_resources_is_one_restart() {
+    let ill = |line, node| Event { why: format!("on {node}: {}", Marker::PlannedRestart).into(), ..event(line) };
+    let [owner, next] = ["n1", "n2"].map(|name| NodeName::new(name).unwrap());
+    let why = Reason::Unreached { owner, why: Marker::PlannedRestart.to_string(), next };
+    let all = records([
+        event("5000 restart n1"),
+        ill("5010 ill n2", "n2"),
+        event("6000 well n2"),
+        ill("6010 ill n1", "n1"),
+        Event { why, ..event("6020 moving n2") },
+        event("6030 released n1: ip down 0 5"),
+        event("6030 moved n2"),
+        event("6060 running n2: ip up 0 20"),
+        event("7000 well n1"),
+    ]);
+    let [IncidentRecord { incident, away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
+    assert_eq!(
+        (incident.kind, incident.reason.as_str(), incident.away),
+        (IncidentKind::Restart, "asked", Some(Millis(35)))
+    );
+}
+
+#[test]
+fn downtime_lasts_until_the_new_owner_is_healthy() {
+    let lost = ["8000 ill n2: web failed 10 0", "9000 taken_over n2", "9050 running n2: ip up 0 20", "30000 well n2"];
+    assert_eq!(render(&[&RUNS[..], &lost].concat())[4], "9000 failover n1>n2 7600..30000 away 22400, running");
+}
+
+#[test]
+fn no_incident_spans_a_gap_in_the_history() {
+    let gap = Event::gap(LogIndex(6000), Gap { since: None, until: WallMillis(90_000) }, "");
+    let all = records([event("5000 taken_over n2"), gap, event("90000 running n1: app up 0 5")]);
+    assert_eq!((all.len(), all[0].incident.outcome, all[0].incident.away), (1, IncidentOutcome::Interrupted, None));
+}
+
+#[test]
+fn batches_give_the_same_incidents_in_order_and_hold_few_of_them() {
+    let of = |package: &str, line: String| Event { package: Some(package.parse().unwrap()), ..event(&line) };
+    // An update that touches no resource, and a failover that lasts for a while, among many restarts.
+    let mut events = RUNS.map(event).to_vec();
+    events.push(event("2000 defined"));
+    for second in 10..20_000 {
+        let at = second * 1000;
+        events.push(of("busy", format!("{at} report n1: app failed 0 0")));
+        events.push(of("busy", format!("{} report n1: app up 0 5", at + 1)));
+        events.extend((second == 5000).then(|| of("slow", format!("{} taken_over n2", at + 2))));
+        events.extend((second == 7000).then(|| of("slow", format!("{} running n2", at + 2))));
+    }
+    let (mut whole, mut batched) = (Incidents::default(), Incidents::default());
+    events.iter().for_each(|event| whole.read(event));
+    let mut streamed = Vec::new();
+    for batch in events.chunks(333) {
+        streamed.extend(batched.read_batch(batch, |_| true));
+        assert!(batched.over.len() < 4000);
+    }
+    streamed.extend(batched.into_records());
+    assert!(streamed.len() > 19_000 && streamed == whole.into_records());
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::all_clear::OpenProblems;
-use super::{Choice, Notice, SINGLE_MAX, Severity, notice_for_entry};
+use super::{Notice, Severity, notice_for_entry};
 use crate::engine::LogIndex;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::reporting::event_kind::Subject;
@@ -25,51 +25,47 @@ impl From<Notice> for Alert {
     }
 }
 
-impl Choice {
+#[cfg(test)]
+impl super::Choice {
     /// The alerts for the events after an entry. Earlier events determine which incidents are open.
     pub(crate) fn alerts<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Alert> {
-        let mut tracker = Tracker::default();
-        let mut alerts = Vec::new();
-        for event in events {
-            let changes = tracker.advance(event, self.takes(event));
-            if event.index > after {
-                alerts.extend(changes.into_iter().filter_map(|change| change.alert(event)));
-            }
-        }
-        if alerts.len() > SINGLE_MAX { last_of_each(alerts) } else { alerts }
+        let mut outbox = super::Outbox::of_incidents(self.clone());
+        outbox.delivered(after);
+        events.for_each(|event| outbox.read(event));
+        outbox.pending()
     }
 }
 
 /// An incident that an event opens or resolves. Its severity cannot change, so each severity gets its own incident.
-struct Change {
+pub(super) struct Change {
     subject: String,
     severity: Severity,
     resolves: bool,
 }
 
 impl Change {
-    fn alert(self, event: &Event) -> Option<Alert> {
-        let notice = notice_for_entry(&[(event, self.severity)])?;
+    pub(super) fn alert(self, event: &Event) -> Option<Alert> {
+        let notice = notice_for_entry(&[(event.clone(), self.severity)])?;
         Some(Alert { notice, key: format!("{}/{}", self.subject, self.severity.word()), resolves: self.resolves })
     }
 }
 
 /// The open incidents of one target.
 #[derive(Default)]
-struct Tracker<'e> {
+pub(super) struct Tracker {
     /// The severities of each subject's incidents.
     open: BTreeMap<String, BTreeSet<Severity>>,
-    critical: OpenProblems<'e>,
-    unavailable: BTreeSet<&'e Option<PackageName>>,
+    critical: OpenProblems,
+    unavailable: BTreeSet<Option<PackageName>>,
     /// The last entry with an expiry that the target received.
     node_lost_at: Option<LogIndex>,
 }
 
-impl<'e> Tracker<'e> {
+impl Tracker {
     /// Takes the next event, with its severity if the target receives it.
-    fn advance(&mut self, event: &'e Event, chosen: Option<Severity>) -> Vec<Change> {
+    pub(super) fn advance(&mut self, event: &Event, chosen: Option<Severity>) -> Vec<Change> {
         match event.kind() {
-            EventKind::Unavailable => drop(self.unavailable.insert(&event.package)),
+            EventKind::Unavailable => drop(self.unavailable.insert(event.package.clone())),
             EventKind::Available => drop(self.unavailable.remove(&event.package)),
             EventKind::Expired if chosen.is_some() => self.node_lost_at = Some(event.index),
             _ => {}
@@ -84,7 +80,7 @@ impl<'e> Tracker<'e> {
             changes.push(Change { subject: subject(event), severity, resolves: false });
         }
         // The event can also end critical problems of other subjects.
-        for subject in self.critical.advance(event, chosen).into_iter().map(subject) {
+        for subject in self.critical.advance(event, chosen).iter().map(subject) {
             if self.open.get_mut(&subject).is_some_and(|open| open.remove(&Severity::Critical)) {
                 changes.push(Change { subject, severity: Severity::Critical, resolves: true });
             }
@@ -106,7 +102,7 @@ impl<'e> Tracker<'e> {
     fn resolve(&mut self, event: &Event, chosen: Option<Severity>) -> Vec<Change> {
         let subject = subject(event);
         let mut severities = self.open.remove(&subject).unwrap_or_default();
-        // The ledger may have dropped the beginning of a long outage.
+        // The history may lack the beginning of a long outage.
         if chosen.is_some() {
             severities.extend(event.kind().ends().and_then(EventKind::severity));
         }
@@ -122,7 +118,7 @@ impl<'e> Tracker<'e> {
 }
 
 /// Of a backlog, only the last state of each incident matters.
-fn last_of_each(alerts: Vec<Alert>) -> Vec<Alert> {
+pub(super) fn last_of_each(alerts: Vec<Alert>) -> Vec<Alert> {
     let last: BTreeMap<String, usize> = alerts.iter().map(|alert| alert.key.clone()).zip(0..).collect_map();
     alerts.into_iter().zip(0..).filter(|(alert, at)| last[&alert.key] == *at).map(|(alert, _)| alert).collect()
 }
@@ -144,6 +140,7 @@ fn subject(event: &Event) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::notice::Choice;
 
     /// Events as `INDEX KIND [PACKAGE]`, and alerts as `+KEY` or `-KEY`.
     fn alerts(script: &str, after: u64) -> String {

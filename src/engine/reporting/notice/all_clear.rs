@@ -1,25 +1,39 @@
 //! Pairs each critical event, and some warnings, with the event that resolves it.
 
+use std::collections::BTreeMap;
+
 use super::Severity;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::marker::Marker;
+use crate::package::PackageName;
 
-/// The problems that a target has received, and that are not resolved.
+/// The problems that a target has received, and that are not resolved, by their package.
 #[derive(Default)]
-pub(super) struct OpenProblems<'e>(Vec<&'e Event>);
+pub(super) struct OpenProblems(BTreeMap<Option<PackageName>, Vec<Event>>);
 
-impl<'e> OpenProblems<'e> {
+impl OpenProblems {
     /// Takes the next event, with its severity if the target receives it. Returns the problems that it resolves.
-    pub(super) fn advance(&mut self, event: &'e Event, chosen: Option<Severity>) -> Vec<&'e Event> {
+    pub(super) fn advance(&mut self, event: &Event, chosen: Option<Severity>) -> Vec<Event> {
+        let mut resolved = Vec::new();
+        let mut own = self.0.remove(&event.package).unwrap_or_default();
         // A package can be running and still serve no client.
-        let is_unavailable =
-            self.0.iter().any(|open| open.stored_kind() == EventKind::Unavailable && open.package == event.package);
-        let resolved = self.0.extract_if(.., |problem| resolves(event, problem, is_unavailable)).collect();
+        let is_unavailable = own.iter().any(|open| open.stored_kind() == EventKind::Unavailable);
+        resolved.extend(own.extract_if(.., |problem| resolves(event, problem, is_unavailable)));
+        // Only the removal of a node also ends problems of packages.
+        if event.stored_kind() == EventKind::Removed {
+            for problems in self.0.values_mut() {
+                resolved.extend(problems.extract_if(.., |problem| resolves(event, problem, false)));
+            }
+        }
         // The ends of these have no kind of their own that a target could choose.
         let needs_all_clear =
             matches!(event.stored_kind(), EventKind::Watchdog | EventKind::Interfaces) || event.has(Marker::Overdue);
-        if chosen == Some(Severity::Critical) || (chosen == Some(Severity::Warning) && needs_all_clear) {
-            self.0.push(event);
+        let is_open = own.iter().any(|open| open.what == event.what && open.node == event.node);
+        if !is_open && (chosen == Some(Severity::Critical) || (chosen == Some(Severity::Warning) && needs_all_clear)) {
+            own.push(event.clone());
+        }
+        if !own.is_empty() {
+            self.0.insert(event.package.clone(), own);
         }
         resolved
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::event::{Event, EventKind, StepEnd};
+use crate::engine::event::{EventKind, StepEnd};
+use crate::engine::recent::RecentEvents;
 use crate::engine::state::Ownership;
 use crate::engine::{LogIndex, SessionId, State};
 use crate::maps::CollectMap;
@@ -65,12 +66,13 @@ impl ServiceDetector {
     pub(crate) fn advance(
         &mut self,
         state: &State,
+        recent: &RecentEvents,
         silent: &BTreeSet<SessionId>,
         elapsed: Duration,
     ) -> ServiceProblems {
         self.now += elapsed;
         let now = self.now;
-        self.count_failures(state);
+        self.count_failures(state, recent);
         self.failures.retain(|_, failures| now < failures.last + STABLE_AFTER);
         // A move to a node on which the package has not failed may have cured it.
         let is_flapping = |(package, failures): &(&PackageName, &Failures)| {
@@ -89,11 +91,10 @@ impl ServiceDetector {
         problems
     }
 
-    fn count_failures(&mut self, state: &State) {
+    fn count_failures(&mut self, state: &State, recent: &RecentEvents) {
         let counted = self.counted.replace(state.applied);
-        let new = state.events.iter().rev().take_while(|event| counted.is_some_and(|index| event.index > index));
-        let new: Vec<&Event> = new.collect();
-        for event in new.iter().rev() {
+        let new: Vec<_> = recent.after(counted.unwrap_or(state.applied)).collect();
+        for event in &new {
             let Some(package) = &event.package else { continue };
             let has_failed = event.steps.iter().any(|step| step.end == StepEnd::Failed);
             if matches!(

@@ -103,7 +103,7 @@ pub(crate) fn choose_or_displace(state: &State, barred: &Barred, request: &Reque
         return Err(Refusal::NoTarget(no_target));
     }
     let from = node_name(state, owner.node);
-    let why = Reason::Asked { from: from.clone(), to: to.clone(), by: request.by.to_owned() };
+    let why = request.reason(state, owner, &to);
     let package = request.package.clone();
     let command = Command::MoveDisplacing { package, token: owner.token, to: node, why, displaced };
     Ok(Choice { command, from, to })
@@ -128,7 +128,7 @@ fn choose_candidate(
     let from = node_name(state, owner.node);
     let placement = if request.force { place(state, entry, barred) } else { safe_targets(state, barred, entry, owner) };
     if let Some(target) = request.best_match(&placement, owner) {
-        let why = Reason::Asked { from: from.clone(), to: target.name.clone(), by: request.by.to_owned() };
+        let why = request.reason(state, owner, &target.name);
         let command = Command::MovePackage { package, token: owner.token, to: target.node, why };
         return Ok(Choice { command, from, to: target.name.clone() });
     }
@@ -194,6 +194,15 @@ fn node_name(state: &State, node: NodeId) -> NodeName {
 }
 
 impl Request<'_> {
+    /// A node that shuts down requests the moves itself, as root, but the shutdown is their cause.
+    fn reason(&self, state: &State, owner: &Ownership, to: &NodeName) -> Reason {
+        let from = node_name(state, owner.node);
+        if state.ending.contains_key(&owner.session) {
+            return Reason::Leaves { owner: from, obstacle: Obstacle::Ending, next: to.clone() };
+        }
+        Reason::Asked { from, to: to.clone(), by: self.by.to_owned() }
+    }
+
     /// The best candidate that is not the owner and, if a target was requested, is that node.
     fn best_match<'p>(&self, placement: &'p Placement, owner: &Ownership) -> Option<&'p Candidate> {
         let mut others = placement.candidates.iter().filter(|candidate| candidate.node != owner.node);

@@ -219,6 +219,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportPeers { .. }
         | Command::ReportLinks { .. }
         | Command::ReportService { .. }
+        | Command::ReportQuorumLoss { .. }
         | Command::SetTwoNode { .. }
         | Command::SayTold { .. }
         | Command::AddKey { .. }

@@ -1,0 +1,111 @@
+//! Dates and explains the outages of a time without quorum. Their events are recorded only when quorum returns, and a node
+//! that has survived reports its beginning before or after them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use itertools::Itertools;
+
+use super::{IncidentPhase, IncidentRecord, PhaseKind};
+use crate::engine::event::{Detail, Event, EventKind};
+use crate::engine::{LogIndex, WallMillis};
+use crate::package::{Millis, NodeName};
+
+/// The `reason` of an incident that only the loss of quorum explains.
+const QUORUM_LOST: &str = "quorum_lost";
+/// A majority expires the session of an isolated node within this time after its lease.
+const EXPIRES_WITHIN_MS: u64 = 2000;
+/// Once quorum is back, the sessions from before have ended within this time.
+const ENDS_WITHIN_MS: u64 = 60_000;
+/// The reports that are kept. Only the latest ones can concern incidents that have not been returned yet.
+const REPORTS_MAX: usize = 1000;
+
+/// The end of a session that has begun a package's downtime.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct OwnerLoss {
+    pub index: LogIndex,
+    pub at: WallMillis,
+    pub owner: NodeName,
+    /// `None` if the ownership began before the first event that was read.
+    pub owned_since: Option<WallMillis>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct QuorumLosses {
+    /// When a majority last expired each node's session.
+    expired_at: BTreeMap<NodeName, WallMillis>,
+    reports: VecDeque<Report>,
+}
+
+#[derive(Clone, Debug)]
+struct Report {
+    survivor: NodeName,
+    unreachable: Vec<NodeName>,
+    last_heard: WallMillis,
+    lease_ended: WallMillis,
+    until: WallMillis,
+}
+
+impl QuorumLosses {
+    /// Processes an event that concerns no package.
+    pub(super) fn read(&mut self, event: &Event) {
+        let Some(node) = &event.node else { return };
+        if event.stored_kind() == EventKind::Expired && event.timeline.is_some() {
+            self.expired_at.insert(node.clone(), event.wall);
+        }
+        let Some(Detail::QuorumLoss(loss)) = &event.detail else { return };
+        let before = |time: Millis| WallMillis(event.wall.0.saturating_sub(time.0));
+        let (last_heard, lease_ended) = (before(loss.unheard_for), before(loss.unleased_for));
+        // If the others have expired its session meanwhile, they had quorum, and only this node was isolated.
+        let early = lease_ended.0.saturating_add(EXPIRES_WITHIN_MS.max(loss.unleased_for.0 / 2));
+        if self.expired_at.get(node).is_some_and(|at| (last_heard.0..early).contains(&at.0)) {
+            return;
+        }
+        let (survivor, unreachable) = (node.clone(), loss.unreachable.clone());
+        self.reports.push_back(Report { survivor, unreachable, last_heard, lease_ended, until: event.wall });
+        self.reports.drain(..self.reports.len().saturating_sub(REPORTS_MAX));
+    }
+
+    /// Corrects an incident whose downtime began with a loss of quorum.
+    pub(super) fn explain(&self, record: &mut IncidentRecord) {
+        let Some(lost) = record.owner_loss.take() else { return };
+        let Some(report) = self.reports.iter().find(|report| report.covers(&lost)) else { return };
+        // An owner that has survived serves until its lease ends.
+        let began = if report.unreachable.contains(&lost.owner) { report.last_heard } else { report.lease_ended };
+        let was_unknown = std::mem::take(&mut record.away_is_lower_bound);
+        let incident = &mut record.incident;
+        if let Some((away, until)) = incident.away.as_mut().zip(incident.until) {
+            away.0 = away.0.max(until.0.saturating_sub(began.0));
+        }
+        if incident.id != lost.index {
+            return;
+        }
+        let cause =
+            format!("quorum was lost: {} could not reach {}", report.survivor, report.unreachable.iter().join(", "));
+        let earlier = Millis(incident.since.0.saturating_sub(began.0));
+        // The recorded cause is only how the cluster found the owner when quorum returned.
+        if was_unknown || earlier.0 > EXPIRES_WITHIN_MS {
+            incident.why.clone_from(&cause);
+            QUORUM_LOST.clone_into(&mut incident.reason);
+        } else {
+            incident.why = format!("{cause}; {}", incident.why);
+        }
+        if earlier > Millis(0) {
+            incident.since = began;
+            for phase in &mut incident.phases {
+                phase.began.0 += earlier.0;
+            }
+            // Clients of earlier releases could not decode a new kind of phase.
+            let (what, why) = (PhaseKind::Silence, Some(cause));
+            incident
+                .phases
+                .insert(0, IncidentPhase { what, resource: None, node: None, began: Millis(0), took: earlier, why });
+        }
+    }
+}
+
+impl Report {
+    fn covers(&self, lost: &OwnerLoss) -> bool {
+        lost.owned_since.is_none_or(|since| since < self.lease_ended)
+            && (self.last_heard.0..self.until.0.saturating_add(ENDS_WITHIN_MS)).contains(&lost.at.0)
+    }
+}
