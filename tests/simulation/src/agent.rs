@@ -13,6 +13,7 @@ use pkgctl::agent::{Agent, Parts};
 use pkgctl::engine::fence::call::FenceSaid;
 use pkgctl::engine::links::{Path, PathState};
 use pkgctl::engine::replication::Observation;
+use pkgctl::engine::scan::{EventStream, Scan};
 use pkgctl::engine::state::DatagramKey;
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
 use pkgctl::package::{PackageName, Question};
@@ -108,6 +109,10 @@ impl Platform for SimPlatform {
     async fn host_answers(&self, address: SocketAddr) -> bool {
         let Some(host) = self.world.machines().iter().find(|machine| machine.address == address) else { return false };
         device::probe(&self.world, &self.machine, host).await
+    }
+
+    fn history(&self, scan: Scan) -> EventStream {
+        self.machine.history().scan(&scan)
     }
 
     fn configured_links(&self) -> Option<Vec<SocketAddr>> {
@@ -292,6 +297,7 @@ async fn run_agent(
     world.log(format_args!("n{} agent serves as node {}", machine.index + 1, identity.node));
     life.lock().agent = Some(agent.clone());
     drop(life.process.spawn(agent.clone().record_outages()));
+    drop(life.process.spawn(crate::history::archive(agent.clone(), machine.clone())));
     let reason = match select(pin!(agent.retired()), pin!(agent.restart_required())).await {
         Either::Left((failure, _)) => ExitReason::Retired { why: failure.why, disk: failure.disk },
         Either::Right(_) => ExitReason::Takeover,

@@ -10,14 +10,18 @@ use std::time::Duration;
 use pkgctl::api::routes::incidents_of;
 use pkgctl::engine::command::StopScope;
 use pkgctl::engine::notice::{Choice, Severity};
+use pkgctl::engine::scan::{Packages, Scan};
 use pkgctl::engine::{Command, Level, LogIndex, State};
 use pkgctl::package::{Package, PackageName, parse};
 use serde_json::Value;
 use test_support::Random;
 
 use crate::check::reports::{self, REPORTED_WITHIN, detection_time, is_served, newest_state};
+use crate::crowd::Crowd;
+use crate::history;
 use crate::kernel::leash::Hang;
 use crate::machine::Machine;
+use crate::machine::power::Part;
 use crate::members::{self, REQUEST};
 use crate::setup;
 use crate::world::{World, now, sleep};
@@ -28,6 +32,8 @@ pub const SERVICE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 const RECOVERS_WITHIN: Duration = Duration::from_secs(150);
 const CLIENT_POLL: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(500);
+const STALL: Duration = Duration::from_millis(400);
+const STALL_EVERY: Duration = Duration::from_millis(1500);
 
 pub fn package_name() -> PackageName {
     PackageName::new("watched").expect("a name")
@@ -37,6 +43,8 @@ pub fn package_name() -> PackageName {
 enum Failure {
     Crash,
     Hang(Hang),
+    /// The owner's agent stalls again and again until the program has been replaced.
+    HangWithStalls,
     /// No program of the package answers on any node, until the repair.
     NeverHealthy,
     LostNode,
@@ -49,10 +57,11 @@ enum Failure {
 }
 
 impl Failure {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Crash,
         Self::Hang(Hang::ObeysSignal),
         Self::Hang(Hang::IgnoresSignal),
+        Self::HangWithStalls,
         Self::NeverHealthy,
         Self::LostNode,
         Self::LostNodeAndSlowStart,
@@ -73,6 +82,7 @@ impl Failure {
         match self {
             Self::Crash => programs.iter().for_each(|program| program.exit(1)),
             Self::Hang(hang) => programs.iter().for_each(|program| program.set_hang(hang)),
+            Self::HangWithStalls => programs.iter().for_each(|program| program.set_hang(Hang::ObeysSignal)),
             Self::NeverHealthy => {}
             Self::LostNode | Self::LostNodeAndSlowStart => owner.power_off(world),
             Self::LostQuorum => {
@@ -92,7 +102,9 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     let mut chance = world.fork_random();
     let state = prepare(world).await?;
     let members: Vec<_> = state.nodes.keys().filter_map(|node| world.machine_of(*node)).collect();
-    let package = definition(&state, &mut chance)?;
+    let failure = Failure::ALL[chance.index(Failure::ALL.len())];
+    let package = definition(&state, failure, &mut chance)?;
+    let crowd = Crowd::gather(world, &state, &mut chance).await?;
     setup::submit(world, Command::DefinePackage { definition: package.clone(), replaces: None }).await?;
     setup::submit(world, Command::RunPackage { package: package_name(), node: None }).await?;
     let mut client = Client { world, package: &package, downtime: Duration::ZERO };
@@ -100,24 +112,44 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
 
     let before = linearized(world).await?;
     let owner = owner_of(world, &before).ok_or("the package has no owner")?;
-    let failure = Failure::ALL[chance.index(Failure::ALL.len())];
     world.log(format_args!("lasting failure on {}: {failure:?}", owner.name));
     client.downtime = Duration::ZERO;
     failure.inject(world, &members, owner);
-    client.run_for(detection_time(world) + REPORTED_WITHIN + Duration::from_secs(6)).await;
+    let lasts = detection_time(world) + REPORTED_WITHIN + Duration::from_secs(6);
+    if matches!(failure, Failure::HangWithStalls) {
+        futures::join!(client.run_for(lasts), stall(owner, lasts));
+        if !is_served(world, &package) {
+            return Err(format!("a hung program was not replaced within {lasts:?} while its agent stalled"));
+        }
+    } else {
+        client.run_for(lasts).await;
+    }
     for machine in &members {
         machine.kernel().unresponsive.clear();
         machine.power_on(world);
     }
     let checked = async {
         client.await_healthy().await?;
-        check_history(world, before.applied, client.downtime).await?;
-        check_failover_notified(world, &before).await
+        // A pair's survivor restarts its agent to go on alone.
+        let is_loss_seen = matches!(failure, Failure::LostQuorum | Failure::LostOtherVoters) && !before.two_node.on;
+        check_history(world, before.applied, client.downtime, is_loss_seen).await?;
+        check_failover_notified(world, &before).await?;
+        crowd.disperse(world).await
     };
     checked.await.map_err(|why| format!("after {failure:?}: {why}"))?;
     setup::submit(world, Command::StopPackage { package: package_name(), scope: StopScope::Everywhere }).await?;
     wait_for("the package to stop", async || owner_of(world, &*linearized(world).await.ok()?).is_none().then_some(()))
         .await
+}
+
+/// Stalls the agent so often that every health check meets a stall.
+async fn stall(machine: &Machine, time: Duration) {
+    for _ in 0..time.div_duration_f64(STALL_EVERY) as u32 {
+        machine.freeze(Part::Agent);
+        sleep(STALL).await;
+        machine.thaw();
+        sleep(STALL_EVERY.saturating_sub(STALL)).await;
+    }
 }
 
 /// Undoes what the mode has left, and returns the state once all members vote.
@@ -138,15 +170,16 @@ async fn prepare(world: &World) -> Result<Arc<State>, String> {
     Ok(state)
 }
 
-fn definition(state: &State, chance: &mut Random) -> Result<Package, String> {
+fn definition(state: &State, failure: Failure, chance: &mut Random) -> Result<Package, String> {
     let nodes: Vec<&str> = state.nodes.values().map(|node| node.name.as_str()).collect();
     let placement = ["restarts = 0", "restarts = 3", "on = 'every-node'"][chance.index(3)];
     let start_timeout = ["5s", "40s"][chance.index(2)];
+    let timeout = if matches!(failure, Failure::HangWithStalls) { "2s" } else { "100ms" };
     let text = format!(
         "name = '{}'\nnodes = {nodes:?}\n\
          [[resource]]\nkind = 'program'\ncommand = ['/usr/sbin/serves']\n{placement}\n\
          start_timeout = '{start_timeout}'\nstop_timeout = '30s'\n\
-         check = {{ tcp = '{SERVICE}', every = '200ms', timeout = '100ms', failures = 2 }}\n\
+         check = {{ tcp = '{SERVICE}', every = '200ms', timeout = '{timeout}', failures = 2 }}\n\
          [[resource]]\nkind = 'ip'\naddress = '10.0.3.1/24'\ndevice = 'eth0'\n",
         package_name()
     );
@@ -190,15 +223,19 @@ impl Client<'_> {
     }
 }
 
-/// The downtime of the incidents after `since` matches the client's, or is marked as a lower bound.
-async fn check_history(world: &World, since: LogIndex, client: Duration) -> Result<(), String> {
+/// The downtime of the incidents after `since` matches the client's, or is marked as a lower bound. A loss of quorum
+/// that a surviving node has seen must be named, and its time must be exact.
+async fn check_history(world: &World, since: LogIndex, client: Duration, is_loss_seen: bool) -> Result<(), String> {
     let process = members::any_agent(world).ok_or("no agent runs")?;
     let agent = process.agent().ok_or("no agent runs")?;
     let all = process.ask(REQUEST, incidents_of(agent)).await.ok_or("the history cannot be read")?;
     let is_new = |one: &&Value| one["package"] == package_name().as_str() && one["id"].as_u64() > Some(since.0);
     let incidents: Vec<&Value> = all.as_array().into_iter().flatten().filter(is_new).collect();
     let recorded = Duration::from_millis(incidents.iter().filter_map(|one| one["away"].as_u64()).sum());
-    let is_lower_bound = incidents.iter().any(|one| one["away_is_lower_bound"] == true);
+    let is_lower_bound = !is_loss_seen && incidents.iter().any(|one| one["away_is_lower_bound"] == true);
+    if is_loss_seen && !incidents.iter().any(|one| one["why"].to_string().contains("quorum was lost")) {
+        return Err(format!("the history does not name the loss of quorum: {incidents:?}"));
+    }
     let margin = detection_time(world);
     if recorded > client + margin || (recorded + margin < client && !is_lower_bound) {
         return Err(format!("the client was unserved for {client:?}, but the history has {recorded:?}: {incidents:?}"));
@@ -211,7 +248,8 @@ async fn check_failover_notified(world: &World, before: &State) -> Result<(), St
     let has_moved = owner_of(world, before).map(|it| it.index) != owner_of(world, &after).map(|it| it.index);
     let choice = Choice { packages: [package_name()].into(), ..Choice::default() };
     // `degraded` and `unavailable` follow only if the failure lasts.
-    let events = after.events.iter().filter(|event| !["degraded", "unavailable"].contains(&event.what.as_str()));
+    let events = history::read(world, Scan { packages: Packages::One(package_name()), ..Scan::default() }).await?;
+    let events = events.iter().filter(|event| !["degraded", "unavailable"].contains(&event.what.as_str()));
     let is_notified = choice.notices(events, before.applied).iter().any(|notice| notice.severity > Severity::Info);
     if has_moved && !is_notified { Err("the failover was not notified".to_owned()) } else { Ok(()) }
 }

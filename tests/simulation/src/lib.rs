@@ -4,7 +4,7 @@
 //! openraft. Time, randomness, the network, disks, kernels, processes, resources and operators are simulated.
 //!
 //! - [`rt`], [`process`]: the async runtime, and processes that can be frozen and killed.
-//! - [`machine`], [`clock`], [`disk`], [`table`], [`net`], [`kernel`]: a machine and its components.
+//! - [`machine`], [`clock`], [`disk`], [`table`], [`net`], [`kernel`], [`history`]: a machine and its components.
 //! - [`keeper`], [`guard`], [`link`], [`wire`], [`agent`]: drivers for the production code.
 //! - [`world`], [`acts`], [`trace`]: shared state, resource activity and the event trace.
 //! - [`setup`], [`storm`], [`clients`], [`keys`], [`members`]: cluster creation, random faults and workloads.
@@ -16,7 +16,8 @@
 //! - [`links`]: changes of the redundant networks.
 //! - [`downtime`]: bounds on the downtime of single events.
 //! - [`bad_release`]: starts that fail slowly on some nodes.
-//! - [`lasting`]: one lasting failure at the end of every mode, with a client.
+//! - [`lasting`]: one lasting failure at the end of every mode, with a client and sometimes a [`crowd`] of other packages.
+//! - [`planned`]: an hour of planned work, which must raise nothing.
 //! - [`pair`]: two-node mode under faults.
 //! - [`plant`]: deliberate bugs that the checks must detect.
 //! - [`run`]: the run of one seed.
@@ -28,9 +29,11 @@ pub mod check;
 pub mod clients;
 #[path = "../../lease_model/sim/clock.rs"]
 pub mod clock;
+pub mod crowd;
 pub mod disk;
 pub mod downtime;
 pub mod guard;
+pub mod history;
 pub mod inspector;
 pub mod keeper;
 pub mod kernel;
@@ -44,6 +47,7 @@ pub mod members;
 pub mod net;
 pub mod overlap;
 pub mod pair;
+pub mod planned;
 pub mod plant;
 pub mod process;
 pub mod replicated;

@@ -60,6 +60,10 @@ struct Args {
     #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "overlap", "replicated", "tolerance", "downtime"])]
     #[arg(conflicts_with_all = ["bad_release", "pair"])]
     links: bool,
+    /// Check that an hour of planned work raises nothing
+    #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "overlap", "replicated", "tolerance", "downtime"])]
+    #[arg(conflicts_with_all = ["bad_release", "links", "pair"])]
+    planned: bool,
     /// Run the faults against a cluster in two-node mode; can be combined with --replicated
     #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "tolerance"])]
     pair: bool,
@@ -99,6 +103,7 @@ fn main() -> ExitCode {
         downtime,
         bad_release,
         links,
+        planned,
         pair,
         log,
         ..
@@ -114,6 +119,7 @@ fn main() -> ExitCode {
         downtime,
         bad_release,
         links,
+        planned,
         pair,
         log,
     };

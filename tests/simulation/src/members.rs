@@ -9,6 +9,7 @@ use pkgctl::engine::command::{Command, NewNode, Reply};
 use pkgctl::engine::{Nonce, State};
 
 use crate::agent::{AgentProcess, SimAgent};
+use crate::history::History;
 use crate::machine::Machine;
 use crate::setup::{NEVER, make_store};
 use crate::world::{World, now, sleep};
@@ -95,6 +96,7 @@ pub async fn remove(world: &Arc<World>, machine: &Arc<Machine>, within: Duration
 pub fn wipe(machine: &Machine) -> std::io::Result<()> {
     machine.set_node(None);
     machine.wipe_data();
+    *machine.history() = History::default();
     fs::remove_dir_all(&machine.dir)?;
     fs::create_dir(&machine.dir)?;
     machine.disk.settle(&machine.dir)

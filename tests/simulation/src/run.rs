@@ -51,6 +51,8 @@ pub struct Options {
     pub bad_release: bool,
     /// Whether changes of [`crate::links`] replace the storms.
     pub links: bool,
+    /// Whether an hour of [`crate::planned`] work replaces the storms.
+    pub planned: bool,
     /// Whether the cluster is a [`pair`] in two-node mode. Can be combined with `replicated`.
     pub pair: bool,
     /// Whether every line of the log is printed.
@@ -72,6 +74,7 @@ impl Options {
             downtime,
             bad_release,
             links,
+            planned,
             pair,
             log: _,
         } = self;
@@ -86,6 +89,7 @@ impl Options {
         words.extend(downtime.then_some(" --downtime"));
         words.extend(bad_release.then_some(" --bad-release"));
         words.extend(links.then_some(" --links"));
+        words.extend(planned.then_some(" --planned"));
         words.extend(pair.then_some(" --pair"));
         words + " --log"
     }
@@ -193,6 +197,10 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
     if options.downtime {
         shape.profile = downtime::PROFILES[seed as usize % downtime::PROFILES.len()];
     }
+    if options.planned {
+        // An hour of the heartbeats of shorter leases would take minutes.
+        shape.profile = Profile::Default;
+    }
     let scratch = match tempfile::Builder::new().prefix("pkgctl-sim").tempdir_in(scratch_root()) {
         Ok(scratch) => scratch,
         Err(error) => return Outcome { failure: Some(format!("no scratch directory: {error}")), ..Outcome::default() },
@@ -229,6 +237,8 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
                 downtime::play(&world).await?;
             } else if options.bad_release {
                 crate::bad_release::play(&world).await?;
+            } else if options.planned {
+                crate::planned::play(&world).await?;
             } else if options.links {
                 return crate::links::play(&world).await;
             } else if options.pair {
@@ -284,6 +294,8 @@ fn machine_count(options: Options, shape: &Shape) -> usize {
         crate::bad_release::MACHINES
     } else if options.links {
         crate::links::MACHINES
+    } else if options.planned {
+        crate::planned::MACHINES
     } else if options.pair {
         pair::MACHINES
     } else {

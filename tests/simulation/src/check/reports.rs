@@ -7,10 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use pkgctl::api::backend::Backend;
 use pkgctl::api::routes::{findings_of, status_of};
 use pkgctl::engine::dependencies::is_halted_with;
+use pkgctl::engine::event::Event;
 use pkgctl::engine::notice::{Choice, Severity};
+use pkgctl::engine::scan::{Packages, Scan};
 use pkgctl::engine::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::{LogIndex, State};
 use pkgctl::keeper::protocol::Place;
@@ -99,17 +103,19 @@ pub async fn gather(world: &World, package: &PackageName) -> Vec<Reports> {
 async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> {
     let process = machine.agent()?;
     let agent = process.agent()?;
+    let of_package = Scan { packages: Packages::One(package.clone()), ..Scan::default() };
     let query = async move {
         let (status, findings) = futures::join!(status_of(&agent), findings_of(&agent));
-        (status, findings, agent.consensus.state())
+        let events = agent.history(of_package).concat().await;
+        (status, findings, events, agent.consensus.state())
     };
-    let (status, findings, state) = process.ask(ANSWER_WITHIN, query).await?;
+    let (status, findings, events, state) = process.ask(ANSWER_WITHIN, query).await?;
     let mut reports = Reports {
         node: machine.name.clone(),
         lacks_quorum: false,
         severity: Severity::Info,
         is_missed: status.packages.iter().any(|view| view.name == package && view.is_missed()),
-        is_notified: is_outage_notified(&state, &package),
+        is_notified: is_outage_notified(&events, &state, &package),
         in_maintenance: state.maintenance.of(&package).is_some(),
         lacks_lease: status.local.lease.left.duration().is_zero(),
         causes: Vec::new(),
@@ -130,12 +136,14 @@ async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> 
 }
 
 /// Whether the last notification about an outage of the package has reported its beginning.
-fn is_outage_notified(state: &State, package: &PackageName) -> bool {
-    let events = ["unavailable".to_owned()].into();
-    let choice = Choice { events, packages: [package.clone()].into(), ..Choice::default() };
-    let is_about_outage = |what: &str| matches!(what, "unavailable" | "available");
-    let last =
-        state.events.iter().rfind(|event| event.package.as_ref() == Some(package) && is_about_outage(&event.what));
+fn is_outage_notified(events: &[Event], state: &State, package: &PackageName) -> bool {
+    let choice =
+        Choice { events: ["unavailable".to_owned()].into(), packages: [package.clone()].into(), ..Choice::default() };
+    let last = events.iter().rfind(|event| matches!(event.what.as_str(), "unavailable" | "available" | "history_gap"));
+    // Another node has sent what fell into a gap.
+    if last.is_some_and(|event| event.package.is_none()) {
+        return state.outages.iter().any(|outage| serde_json::json!(outage) == serde_json::json!({"package": package}));
+    }
     choice.notices(last.into_iter(), LogIndex(0)).iter().any(|notice| notice.severity == Severity::Critical)
 }
 

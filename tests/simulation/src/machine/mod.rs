@@ -23,6 +23,7 @@ use pkgctl::raft::store::identity::IDENTITY_FILE;
 use crate::agent::AgentProcess;
 use crate::clock::Clock;
 use crate::disk::SimDisk;
+use crate::history::History;
 use crate::keeper::Keeper;
 use crate::kernel::Kernel;
 use crate::replicated::server::Data;
@@ -39,6 +40,7 @@ pub struct Machine {
     pub dir: PathBuf,
     data: Mutex<Data>,
     kernel: Mutex<Kernel>,
+    history: Mutex<History>,
     running: Mutex<Running>,
     breaks: (async_channel::Sender<()>, async_channel::Receiver<()>),
 }
@@ -98,6 +100,7 @@ impl Machine {
             dir,
             data: Mutex::new(Data::EMPTY),
             kernel,
+            history: Mutex::default(),
             running,
             breaks,
         }
@@ -105,6 +108,10 @@ impl Machine {
 
     fn running(&self) -> MutexGuard<'_, Running> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn record_session(&self, record: Option<SessionRecord>) {

@@ -108,6 +108,12 @@ fn downtime_stays_within_the_bounds_of_every_profile() {
 }
 
 #[test]
+fn an_hour_of_planned_work_raises_nothing() {
+    let options = Options { planned: true, ..Options::default() };
+    assert_eq!(run(0, options).failure, None, "again: {}", options.replay_command(0));
+}
+
+#[test]
 fn a_bad_release_leaves_every_node_its_turn() {
     let options = Options { bad_release: true, ..Options::default() };
     for seed in 0..8 {
