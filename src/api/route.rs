@@ -81,6 +81,7 @@ routes! {
     Incidents:               GET    "/v1/incidents",                   Viewer,   Reads;
     Audit:                   GET    "/v1/audit",                       Viewer,   Reads;
     HistoryGaps:             GET    "/v1/history/gaps",                Viewer,   Reads;
+    Outcome:                 POST   "/v1/outcome",                     Viewer,   Reads;
     Readiness:               GET    "/v1/readiness",                   Viewer,   Reads;
     Replicas:                GET    "/v1/replicas",                    Viewer,   Reads;
 

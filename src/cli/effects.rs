@@ -4,19 +4,17 @@ use serde::Serialize;
 
 use super::client::Client;
 use super::exit::Failed;
-use super::follow::{GoalStatus, is_owned_since, owner_name};
 use super::forced::ForcedStops;
 use super::print::Out;
 use crate::api::route::Route;
 use crate::api::routes::WithEffects;
-use crate::api::types::Status;
+use crate::api::types::{PackageDetail, Status};
 use crate::engine::LogIndex;
 use crate::engine::forecast::Forecast;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::outcome::node::{not_empty, why_left};
+use crate::engine::outcome::switchover::{self, restarted, stopped};
+use crate::engine::view::PackageView;
 use crate::package::{NodeName, PackageName};
-
-/// Consecutive failures on one node after which a package is no longer waited for.
-const FAILURES_MAX: u32 = 3;
 
 /// Follows every affected package, even after one has missed its goal. `since` precedes all of the restarts.
 pub(super) async fn wait<T>(
@@ -53,12 +51,7 @@ pub(super) async fn wait_for_displaced(
     for package in displaced {
         let forecast: Forecast = client.after_change().get(Route::Plan.query("pending=true")).await?;
         let has_target = forecast.packages.iter().any(|one| one.package == *package && one.to.is_some());
-        let goal = |view: &PackageView| match view.state {
-            StateWord::FailingOver if !has_target => {
-                GoalStatus::Missed(format!("the displaced package '{package}' is {}", view.headline()))
-            }
-            _ => restarted(view, since),
-        };
+        let goal = |view: &PackageView| switchover::displaced(view, since, has_target);
         result = both(result, forced.follow(client, out, package, since, goal).await.map(drop));
     }
     result
@@ -72,37 +65,6 @@ pub(super) fn both(first: Result<(), Failed>, second: Result<(), Failed>) -> Res
     }
 }
 
-pub(super) fn restarted(view: &PackageView, since: LogIndex) -> GoalStatus {
-    let headline = format!("package '{}' is {}", view.name, view.headline());
-    match view.state {
-        StateWord::Running if is_owned_since(view, since) && view.unreached => super::everyday::run::running(view),
-        StateWord::Running if is_owned_since(view, since) => {
-            GoalStatus::Reached(format!("package '{}' runs on {}", view.name, owner_name(view)))
-        }
-        StateWord::Halted => GoalStatus::Reached(headline),
-        StateWord::Held | StateWord::Awaiting => GoalStatus::Missed(headline),
-        StateWord::FailingOver if keeps_failing(view) => GoalStatus::Missed(headline),
-        StateWord::Running | StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => {
-            GoalStatus::Wait
-        }
-    }
-}
-
-fn keeps_failing(view: &PackageView) -> bool {
-    let has_failed = view.nodes.iter().any(|node| !node.permitted && node.failures >= FAILURES_MAX);
-    has_failed && !view.nodes.iter().any(|node| node.eligible && node.failures == 0)
-}
-
-fn stopped(view: &PackageView, since: LogIndex) -> GoalStatus {
-    match view.state {
-        StateWord::Held => GoalStatus::Missed(format!("package '{}' is {}", view.name, view.headline())),
-        _ if view.owner.is_none() || is_owned_since(view, since) => {
-            GoalStatus::Reached(format!("package '{}' has stopped, and starts again when a node can run it", view.name))
-        }
-        _ => GoalStatus::Wait,
-    }
-}
-
 /// Fails if a package other than those in `leaving` is still on the node, with the reason for each.
 pub(super) async fn verify_empty(
     client: &Client,
@@ -112,28 +74,15 @@ pub(super) async fn verify_empty(
 ) -> Result<(), Failed> {
     let status: Status = client.after_change().get(Route::Status).await?;
     let is_left = |view: &&PackageView| view.owner.as_ref() == Some(node) && !leaving.contains(&&view.name);
-    let mut names = Vec::new();
-    let mut reasons = String::new();
+    let mut left = Vec::new();
     for view in status.packages.iter().filter(is_left) {
         let name = &view.name;
-        let why = match client.get::<Forecast>(Route::Plan.query(&format!("move={name}"))).await {
-            _ if is_owned_since(view, since) => {
-                format!("package '{name}' was restarted on {node}; `pkgctl history {name}` shows why")
-            }
-            Err(refused) => refused.message,
-            Ok(_) => format!("package '{name}' has not moved; see `pkgctl why {name}`"),
-        };
-        names.push(name.as_str());
-        reasons = format!("{reasons}\n  {why}");
+        let refusal = client.get::<Forecast>(Route::Plan.query(&format!("move={name}"))).await.err();
+        // The events only add a detail to the reason.
+        let events = client.get::<PackageDetail>(Route::Package.of(name)).await.map_or_default(|detail| detail.events);
+        left.push((name.clone(), why_left(view, &events, since, refusal.map(|refusal| refusal.message))));
     }
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(Failed::outcome(format!(
-        "cannot move {}: still running on {node}{reasons}\nCorrect the cause and repeat the command. Unless a package \
-         is in maintenance, `pkgctl halt` or --force can also stop it",
-        names.join(", ")
-    )))
+    if left.is_empty() { Ok(()) } else { Err(Failed::outcome(not_empty(node, &left))) }
 }
 
 /// A JSON answer, with the key `warnings` if there are any.

@@ -12,6 +12,7 @@ use crate::api::route::Route;
 use crate::api::types::{PackageDetail, Progress};
 use crate::engine::LogIndex;
 use crate::engine::event::Event;
+use crate::engine::outcome::{Outcome, UNSERVED_GRACE, progress};
 use crate::engine::view::PackageView;
 use crate::package::{Package, PackageName};
 
@@ -19,27 +20,24 @@ use crate::package::{Package, PackageName};
 const SLACK: Duration = Duration::from_secs(30);
 /// Timeout of one long poll of `/v1/changes`.
 const POLL_MS: u64 = 1000;
-/// How long a running package may be unavailable to clients, while a service settles or the leader finds a better node.
-const UNAVAILABLE_GRACE: Duration = Duration::from_secs(5);
 
-/// Whether a package has reached a command's goal. The strings are the messages to print.
-pub enum GoalStatus {
-    Wait,
-    Reached(String),
-    /// The package ended up in another state.
-    Missed(String),
-    /// The package runs, but serves no clients. This is a failure only if it lasts.
-    Unavailable(String),
+/// The error that a command exits with for an outcome. `None` for a success.
+pub(super) fn failure(outcome: Outcome) -> Option<Failed> {
+    match outcome {
+        Outcome::Succeeded(_) | Outcome::NoTakeover(_) => None,
+        Outcome::InProgress => Some(Failed::waiting("the operation continues in the background".to_owned())),
+        Outcome::Suspended(why) => Some(Failed::waiting(why)),
+        Outcome::Unserved(why) | Outcome::RolledBack(why) | Outcome::Failed(why) => Some(Failed::outcome(why)),
+        Outcome::Refused(why) => Some(Failed::rejected(why)),
+    }
 }
 
-/// Whether the current owner was assigned after the log entry `index`.
-pub fn is_owned_since(view: &PackageView, index: LogIndex) -> bool {
-    view.token.is_some_and(|token| token.is_issued_after(index))
-}
-
-/// The owner's name, or an empty string.
-pub fn owner_name(view: &PackageView) -> String {
-    view.owner.as_ref().map_or_default(ToString::to_string)
+/// Prints a success, or returns the failure.
+pub(super) fn report(out: &Out, outcome: Outcome) -> Result<(), Failed> {
+    if let Outcome::Succeeded(text) | Outcome::NoTakeover(text) = &outcome {
+        out.say(text);
+    }
+    failure(outcome).map_or(Ok(()), Err)
 }
 
 /// Waits until `judge` has a verdict. The timeout is derived from the package's start and stop timeouts.
@@ -47,7 +45,7 @@ pub async fn follow(
     client: &Client,
     out: &Out,
     package: &PackageName,
-    judge: impl Fn(&PackageView) -> GoalStatus,
+    judge: impl Fn(&PackageView) -> Outcome,
 ) -> Result<PackageView, Failed> {
     follow_events(client, out, package, None, judge, |_| ()).await
 }
@@ -58,7 +56,7 @@ pub(super) async fn follow_events(
     out: &Out,
     package: &PackageName,
     since: Option<LogIndex>,
-    judge: impl Fn(&PackageView) -> GoalStatus,
+    judge: impl Fn(&PackageView) -> Outcome,
     on_event: impl FnMut(&Event),
 ) -> Result<PackageView, Failed> {
     let client = &client.after_change();
@@ -84,7 +82,7 @@ async fn watch(
     client: &Client,
     out: &Out,
     package: &PackageName,
-    judge: impl Fn(&PackageView) -> GoalStatus,
+    judge: impl Fn(&PackageView) -> Outcome,
     mut on_event: impl FnMut(&Event),
 ) -> Result<PackageView, Failed> {
     let mut shown = String::new();
@@ -101,17 +99,13 @@ async fn watch(
             shown = line;
         }
         match judge(&detail.view) {
-            GoalStatus::Wait => {}
-            GoalStatus::Reached(text) => {
-                out.say(&text);
-                return Ok(detail.view);
-            }
-            GoalStatus::Missed(text) => return Err(Failed::outcome(text)),
-            GoalStatus::Unavailable(text) => {
-                if grace.get_or_insert_with(|| Box::pin(sleep(UNAVAILABLE_GRACE))).now_or_never().is_some() {
+            Outcome::InProgress => {}
+            Outcome::Unserved(text) => {
+                if grace.get_or_insert_with(|| Box::pin(sleep(UNSERVED_GRACE))).now_or_never().is_some() {
                     return Err(Failed::outcome(text));
                 }
             }
+            ended => return report(out, ended).map(|()| detail.view),
         }
         let next: Progress = client.get(Route::Changes.query(&format!("after={seen}&within_ms={POLL_MS}"))).await?;
         seen = next.applied;
@@ -120,12 +114,7 @@ async fn watch(
 
 fn progress_line(out: &Out, view: &PackageView) -> String {
     let name = if out.names_packages() { format!("{}: ", view.name) } else { String::new() };
-    let owner = view.owner.as_ref().map_or_default(|o| format!(" on {o}"));
-    format!("  {name}{}{owner}{}", view.state.word(), reason(view))
-}
-
-fn reason(view: &PackageView) -> String {
-    if view.reason.is_empty() { String::new() } else { format!(" ({})", view.reason) }
+    format!("  {name}{}", progress(view))
 }
 
 /// Enough time to start and stop every resource twice (on the owner and on a standby), plus `SLACK`.

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use serde::Serialize;
 
 use super::body::{Body, By, PathName, name, node};
 use super::nodes::{TERM_MAX_MS, TermRequest, end_of_term};
@@ -11,7 +12,10 @@ use crate::api::failure::ApiError;
 use crate::api::types::keep_running::KeepRunning;
 use crate::api::types::{Changed, WorkedOn};
 use crate::engine::maintenance::Scope;
+use crate::engine::outcome::operation::Deferred;
+use crate::engine::outcome::rollout::RolloutStatus;
 use crate::engine::{Command, Feature, WallMillis};
+use crate::package::PackageName;
 
 /// The default duration of `--keep-running`, which turns all failovers off.
 const KEEP_RUNNING_DEFAULT_MS: u64 = 2 * 3_600_000;
@@ -85,25 +89,45 @@ pub async fn begin_node<D: Backend>(
     begin(backend, Scope::Node(node(&given)?), by, &request).await
 }
 
+/// The response to the end of maintenance.
+#[derive(Serialize)]
+pub(super) struct Resumed {
+    #[serde(flatten)]
+    changed: Changed,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    deferred: Vec<Deferred>,
+}
+
+async fn end<D: Backend>(backend: &D, scope: Scope, by: By) -> Result<Json<Resumed>, ApiError> {
+    let deferred = backend.read(|state| {
+        let deferred = |package: &PackageName| {
+            Some(Deferred { index: RolloutStatus::of(state, package)?.deferred()?, package: package.clone() })
+        };
+        state.rollouts.keys().filter_map(deferred).collect()
+    });
+    let Json(changed) = change(backend, Command::EndMaintenance { scope }, by).await?;
+    Ok(Json(Resumed { changed, deferred }))
+}
+
 /// `DELETE /v1/maintenance`: ends cluster-wide maintenance, but not that of individual packages and nodes.
-pub async fn end_all<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
-    change(&backend, Command::EndMaintenance { scope: Scope::Everything }, by).await
+pub(super) async fn end_all<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Resumed>, ApiError> {
+    end(&backend, Scope::Everything, by).await
 }
 
 /// `DELETE /v1/packages/P/maintenance`.
-pub async fn end_package<D: Backend>(
+pub(super) async fn end_package<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
-) -> Result<Json<Changed>, ApiError> {
-    change(&backend, Command::EndMaintenance { scope: Scope::Package(name(&given)?) }, by).await
+) -> Result<Json<Resumed>, ApiError> {
+    end(&backend, Scope::Package(name(&given)?), by).await
 }
 
 /// `DELETE /v1/nodes/N/maintenance`.
-pub async fn end_node<D: Backend>(
+pub(super) async fn end_node<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
-) -> Result<Json<Changed>, ApiError> {
-    change(&backend, Command::EndMaintenance { scope: Scope::Node(node(&given)?) }, by).await
+) -> Result<Json<Resumed>, ApiError> {
+    end(&backend, Scope::Node(node(&given)?), by).await
 }

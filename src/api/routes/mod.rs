@@ -1,5 +1,6 @@
 //! The routes of a member node, one file per topic. Every change is submitted as a command through the backend.
 
+mod anonymous;
 mod audit;
 mod backup;
 mod body;
@@ -21,6 +22,7 @@ mod maintenance;
 mod methods;
 mod metrics;
 mod nodes;
+mod outcome;
 mod outdated_units;
 mod overview;
 mod packages;
@@ -86,6 +88,7 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .serve(Route::Metrics, metrics::metrics::<D>)
         .serve(Route::Whoami, permits::whoami::<D>)
         .serve(Route::Overview, overview::overview_route::<D>)
+        .serve(Route::Outcome, outcome::outcome::<D>)
         .serve(Route::Plan, plan::plan::<D>)
         .serve(Route::PlanDefinition, plan::of_definition::<D>)
         .serve(Route::PlanBatch, plan::of_batch::<D>)

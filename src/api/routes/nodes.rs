@@ -12,7 +12,7 @@ use super::switchover::{Evacuation, ForceQuery, WithEffects};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
-use crate::engine::{Command, Rejected, Reply, WallMillis};
+use crate::engine::{Command, LogIndex, Rejected, Reply, WallMillis};
 
 /// Maximum duration of a timed drain or maintenance.
 pub(super) const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
@@ -36,6 +36,15 @@ pub(super) fn end_of_term<D: Backend>(backend: &D, request: &TermRequest) -> Res
     Ok(request.for_ms.map(|ms| WallMillis(backend.wall().0.saturating_add(ms))))
 }
 
+/// The response to a drain.
+#[derive(Serialize)]
+pub(super) struct Draining {
+    #[serde(flatten)]
+    changed: Changed,
+    /// An entry before all moves. On a node that is already drained, a move can begin before the request is recorded.
+    since: LogIndex,
+}
+
 /// `POST /v1/nodes/N/drain`: moves the node's packages away and prevents new assignments.
 pub(super) async fn drain<D: Backend>(
     State(backend): State<D>,
@@ -43,17 +52,18 @@ pub(super) async fn drain<D: Backend>(
     by: By,
     QueryParams(ForceQuery { force }): QueryParams<ForceQuery>,
     Body(request): Body<TermRequest>,
-) -> Result<Json<WithEffects<Changed>>, ApiError> {
+) -> Result<Json<WithEffects<Draining>>, ApiError> {
     let node = node(&given)?;
     let until = end_of_term(&backend, &request)?;
     backend.linearize().await?;
     let id = backend.read(|state| state.node_named(&node)).ok_or(Rejected::NoSuchNode { node: node.to_string() })?;
+    let since = backend.read(|state| state.applied);
     let evacuation = Evacuation::prepare(&backend, id, force, &by).await?;
     let changed = evacuation.begin(Command::DrainNode { node, until }).await?;
     if force {
         evacuation.stop_packages(&evacuation.move_packages().await?.staying).await?;
     }
-    Ok(Json(evacuation.with_effects(changed)))
+    Ok(Json(evacuation.with_effects(Draining { changed, since })))
 }
 
 /// `POST /v1/nodes/N/undrain`: allows assignments again after a drain or `node leave`, unless the node is shutting

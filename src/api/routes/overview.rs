@@ -1,5 +1,6 @@
 //! The overview that the web UI and CLI poll. It is built once for all clients and sent only when it has changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,12 +23,13 @@ use crate::api::local::{Local, LocalFacts};
 use crate::api::types::Status;
 use crate::api::types::health::Finding;
 use crate::api::types::overview::{Headline, Overview, OverviewJson, PackageSummary, PackageSummaryJson};
-use crate::engine::placement::readiness::verdict;
+use crate::engine::occupancy::Occupancy;
+use crate::engine::placement::Barred;
 use crate::engine::planner::Note;
+use crate::engine::standby::{Standby, standbys};
 use crate::engine::{LogIndex, NodeId, State as ClusterState, WallMillis};
 use crate::keeper_protocol::LeaseView;
-use crate::maps::CollectMap;
-use crate::package::{Millis, NodeName};
+use crate::package::Millis;
 use crate::raft::RaftStatus;
 
 /// Longest a request may wait for a change, in milliseconds.
@@ -161,20 +163,47 @@ fn overview_of(state: &ClusterState, known: &Inputs) -> (Overview, Vec<Finding>)
 }
 
 fn json(state: &ClusterState, known: &Inputs) -> Bytes {
-    let (Overview { node, stale, headline, cluster, packages }, findings) = &overview_of(state, known);
-    let packages = packages.iter().filter_map(|summary| package_json(state, summary)).collect();
-    let json = OverviewJson { node, stale: *stale, headline, findings, cluster, packages };
+    let (Overview { node, stale, headline, cluster, packages }, findings) = overview_of(state, known);
+    let barred = known.local.barred();
+    let occupancy = Occupancy::of(state);
+    let packages =
+        packages.into_iter().filter_map(|summary| package_json(state, summary, &barred, &occupancy)).collect();
+    let maintenance = state.worked_on().into_iter().map(|(scope, _)| scope).collect();
+    let json = OverviewJson {
+        node: &node,
+        stale,
+        headline: &headline,
+        findings: &findings,
+        cluster: &cluster,
+        packages,
+        maintenance,
+    };
     serde_json::to_vec(&json).unwrap_or_default().into()
 }
 
-fn package_json<'a>(state: &'a ClusterState, summary: &'a PackageSummary) -> Option<PackageSummaryJson<'a>> {
+fn package_json<'a>(
+    state: &'a ClusterState,
+    mut summary: PackageSummary,
+    barred: &Barred,
+    occupancy: &Occupancy<'a>,
+) -> Option<PackageSummaryJson<'a>> {
     let entry = state.packages.get(&summary.name)?;
-    let is_standby = |node: &&NodeName| summary.owner.as_ref() != Some(*node) && !summary.out.contains_key(*node);
-    let why = |node: &NodeName| Some((node.clone(), verdict(state, entry, state.node_named(node)?).last_resort()?));
+    let mut usable = Vec::new();
+    let mut unready = BTreeMap::new();
+    for (node, standby) in standbys(state, entry, barred, occupancy) {
+        match standby {
+            _ if summary.out.contains_key(&node) => {}
+            Standby::Usable => usable.push(node),
+            Standby::Unready(why) => drop(unready.insert(node, why)),
+            Standby::RuledOut(why) => drop(summary.out.insert(node, why)),
+        }
+    }
     let wishes = &entry.definition.wishes;
     Some(PackageSummaryJson {
+        in_maintenance: state.maintenance.of(&summary.name).is_some(),
         summary,
-        unready: summary.nodes.iter().filter(is_standby).filter_map(why).collect_map(),
+        standbys: usable,
+        unready,
         after: wishes.after.iter().collect(),
         with: wishes.with.iter().collect(),
         apart_from: wishes.apart_from.iter().collect(),

@@ -125,6 +125,7 @@ mod tests {
         ("get", "/v1/audit", Role::Viewer),
         ("get", "/v1/packages/{name}/revisions", Role::Viewer),
         ("get", "/v1/plan", Role::Viewer),
+        ("post", "/v1/outcome", Role::Viewer),
         ("get", "/v1/raft", Role::Viewer),
         ("get", "/v1/fences", Role::Viewer),
         ("get", "/v1/fences/{name}/devices", Role::Viewer),

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 
 use super::methods::Serve;
-use super::{description, incidents, kv, metrics, overview, packages, page_routes, permits, plan, status};
+use super::{anonymous, description, incidents, kv, metrics, overview, packages, page_routes, permits, plan, status};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::route::Route;
@@ -30,7 +30,7 @@ pub(crate) fn status_routes<D: Backend>(backend: D) -> Router {
     finish(read_only(), backend)
 }
 
-/// Metrics, the status page and what it reads, as a viewer sees them.
+/// Metrics, the status page and what it reads, as a viewer sees them, but without the names of users.
 fn read_only<D: Backend>() -> Router<D> {
     let viewer_routes = Router::new()
         .serve(Route::Status, status::status::<D>)
@@ -42,7 +42,8 @@ fn read_only<D: Backend>() -> Router<D> {
         .serve(Route::Incidents, incidents::list::<D>)
         .serve(Route::HistoryGaps, incidents::gaps::<D>)
         .serve(Route::PackageView, packages::view::<D>)
-        .layer(middleware::map_response(permits::without_output));
+        .layer(middleware::map_response(permits::without_output))
+        .layer(middleware::map_response(anonymous::anonymize));
     Router::new()
         .serve(Route::Description, description::describe)
         .merge(viewer_routes)

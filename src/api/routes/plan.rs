@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, PathName, QueryParams, name, node};
 use super::packages::choose_or_displace;
@@ -16,12 +16,14 @@ use crate::engine::batch::{self, Batch, BatchPlan};
 use crate::engine::command::StopScope;
 use crate::engine::forecast::{Prediction, Supposition, predict};
 use crate::engine::maintenance::Scope;
+use crate::engine::outcome::operation::move_refusal;
 use crate::engine::placement::{Barred, Candidate, Ruled, place, readiness};
 use crate::engine::planner::Observations;
 use crate::engine::replication::Group;
 use crate::engine::state::State as ClusterState;
 use crate::engine::view::explained_view;
 use crate::engine::{Command, Rejected, WallMillis};
+use crate::package::{NodeName, PackageName};
 
 /// `GET /v1/plan?lose=N`, `?run=P`, `?stop=P`, `?halt=P`, `?move=P`, the last four with `&node=N` where it matters.
 #[derive(Debug, Default, Deserialize)]
@@ -51,8 +53,47 @@ pub(super) async fn plan<D: Backend>(
     State(backend): State<D>,
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
-) -> Result<Json<Prediction>, ApiError> {
-    preview(&backend, &by, |state, barred| (!wanted.pending).then(|| wanted.read(state, barred, &by)).transpose()).await
+) -> Result<Json<Preview>, ApiError> {
+    let suppose =
+        |state: &ClusterState, barred: &Barred| (!wanted.pending).then(|| wanted.read(state, barred, &by)).transpose();
+    let Json(prediction) = preview(&backend, &by, suppose).await?;
+    let staying = match wanted.drain.as_deref().map(node).transpose()? {
+        Some(drained) => {
+            let barred = backend.local().barred().at(backend.wall());
+            backend.read(|state| staying(state, &barred, &drained, &prediction))
+        }
+        None => Vec::new(),
+    };
+    Ok(Json(Preview { prediction, staying }))
+}
+
+/// The response to `GET /v1/plan`.
+#[derive(Serialize)]
+pub(super) struct Preview {
+    #[serde(flatten)]
+    prediction: Prediction,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    staying: Vec<Staying>,
+}
+
+/// A package that a drain would leave on its node.
+#[derive(Serialize)]
+struct Staying {
+    package: PackageName,
+    why: String,
+}
+
+fn staying(state: &ClusterState, barred: &Barred, drained: &NodeName, prediction: &Prediction) -> Vec<Staying> {
+    let id = state.node_named(drained);
+    let mut staying = Vec::new();
+    for (package, entry) in &state.packages {
+        let is_owned = entry.owner.as_ref().is_some_and(|owner| Some(owner.node) == id);
+        if is_owned && prediction.forecast.packages.iter().all(|one| one.package != *package) {
+            let why = move_refusal(state, barred, package).unwrap_or_else(|| format!("see `pkgctl why {package}`"));
+            staying.push(Staying { package: package.clone(), why });
+        }
+    }
+    staying
 }
 
 /// Forecasts the effects of a hypothetical event on the latest state.

@@ -12,12 +12,12 @@ use super::switchover::WithEffects;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
-use crate::api::types::operations::{RestartRequest, RolloutStatus};
+use crate::api::types::operations::RestartRequest;
 use crate::engine::command::StopScope;
+use crate::engine::outcome::rollout::RolloutStatus;
 use crate::engine::preflight::{restart_outage, start_outage, update_outage};
-use crate::engine::rollout::{Progress, Target};
-use crate::engine::state::{Desired, PackageEntry, State as ClusterState};
-use crate::engine::{Command, Feature, LogIndex, Rejected};
+use crate::engine::state::Desired;
+use crate::engine::{Command, LogIndex, Rejected};
 use crate::package::kind::PASSWORD_KEY;
 use crate::package::text::changes_resources;
 use crate::package::{NodeName, Package, PackageName, restart_needed};
@@ -115,32 +115,6 @@ pub async fn status<D: Backend>(
 ) -> Result<Json<RolloutStatus>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
-    let status = backend.read(|state| {
-        let entry = state.packages.get(&package)?;
-        let supported = state.supports(Feature::Rollouts);
-        let maintenance = state.maintenance.of(&package).cloned();
-        let none = RolloutStatus { supported, maintenance, ..RolloutStatus::default() };
-        let Some(rollout) = state.rollouts.get(&package) else { return Some(none) };
-        Some(RolloutStatus {
-            began: Some(rollout.began),
-            step: rollout.progress.as_ref().map(|progress| describe(state, entry, progress, rollout.restored)),
-            failure: rollout.failure.clone(),
-            restored: rollout.restored,
-            dependents: rollout.dependents.clone(),
-            ..none
-        })
-    });
+    let status = backend.read(|state| RolloutStatus::of(state, &package));
     Ok(Json(status.ok_or(Rejected::NoSuchPackage { package })?))
-}
-
-fn describe(state: &ClusterState, entry: &PackageEntry, progress: &Progress, is_restoring: bool) -> String {
-    let target = progress.pending.first().copied().unwrap_or(Target::Owner);
-    let Some(node) = target.node(entry) else { return "waiting for an owner".to_owned() };
-    let action = match (progress.is_restart, is_restoring) {
-        (true, _) => "restarting",
-        (false, true) => "restoring",
-        (false, false) => "updating",
-    };
-    let what = if target == Target::Owner { "the package" } else { "the every-node resources" };
-    format!("{action} {what} on {}", state.name_of(node))
 }

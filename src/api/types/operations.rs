@@ -1,13 +1,12 @@
 //! Requests and responses of updates, `restart`, `reload` and `exec`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::engine::LogIndex;
-use crate::engine::maintenance::Directive;
-use crate::package::{NodeName, PackageName, Resource, ResourceName};
+use crate::package::{NodeName, Resource, ResourceName};
 
 /// The body of `POST /v1/packages/P/restart`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -16,25 +15,6 @@ pub struct RestartRequest {
     /// Restart even if the package could not start again.
     #[serde(default)]
     pub force: bool,
-}
-
-/// `GET /v1/packages/P/rollout`: the latest update or restart of the running package.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct RolloutStatus {
-    /// False while the cluster is below level 3: updates are then neither ordered nor undone.
-    pub supported: bool,
-    /// The log entry that requested it.
-    pub began: Option<LogIndex>,
-    /// The current step, in words; none once it has ended.
-    pub step: Option<String>,
-    /// What did not start, and where.
-    pub failure: Option<String>,
-    /// The previous definition was stored again after the failure.
-    pub restored: bool,
-    /// Dependent packages that were running when it began.
-    pub dependents: BTreeSet<PackageName>,
-    /// The maintenance that suspends it.
-    pub maintenance: Option<Directive>,
 }
 
 /// The body of `POST /v1/packages/P/reload`.
@@ -95,4 +75,18 @@ pub(crate) struct SeedRequest {
 #[serde(deny_unknown_fields)]
 pub(crate) struct CopyRequest {
     pub node: NodeName,
+}
+
+/// The response to `POST /v1/outcome`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct OutcomeReport {
+    /// `succeeded`, `rolled_back`, `failed` or `waiting`.
+    pub outcome: String,
+    /// Asking again is of no use. An operation that waits for the end of maintenance is final too.
+    #[serde(rename = "final")]
+    pub is_final: bool,
+    pub reason: String,
+    pub warnings: Vec<String>,
+    /// The log entry after which the outcome may differ.
+    pub applied: LogIndex,
 }

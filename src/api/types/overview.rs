@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ClusterStatus;
 use super::health::{Finding, FindingKind, has_kind};
+use crate::engine::maintenance::Scope;
 use crate::engine::notice::Severity;
 use crate::engine::view::{PackageView, StateWord};
 use crate::engine::{Token, WallMillis};
@@ -35,13 +36,19 @@ pub(crate) struct OverviewJson<'a> {
     pub findings: &'a [Finding],
     pub cluster: &'a Option<ClusterStatus>,
     pub packages: Vec<PackageSummaryJson<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub maintenance: Vec<Scope>,
 }
 
 /// [`PackageSummary`] as it is written in JSON.
 #[derive(Debug, Serialize)]
 pub(crate) struct PackageSummaryJson<'a> {
     #[serde(flatten)]
-    pub summary: &'a PackageSummary,
+    pub summary: PackageSummary,
+    /// The nodes that could take over now.
+    pub standbys: Vec<NodeName>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_maintenance: bool,
     /// The eligible standbys that a failover would try last, with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unready: BTreeMap<NodeName, String>,

@@ -19,11 +19,12 @@ use crate::api::types::{Changed, NodeStatus, Progress, Status};
 use crate::cli::client::Client;
 use crate::cli::effects;
 use crate::cli::exit::Failed;
-use crate::cli::follow::GoalStatus;
+use crate::cli::follow::report;
 use crate::cli::forced::ForcedStops;
 use crate::cli::grammar::NodeCommand;
 use crate::cli::print::Out;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::outcome::node::undrained;
+use crate::engine::outcome::switchover::evacuated;
 use crate::maps::CollectMap;
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
@@ -94,11 +95,8 @@ pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand)
             let changed: Changed = client.call(Route::UndrainNode.of(&node), &serde_json::json!({})).await?;
             let status: Status = client.get(Route::Status).await?;
             let ends = |member: &NodeStatus| member.name == *node && member.ending;
-            if status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends)) {
-                let text = format!("{node} is shutting down and accepts no packages until it has restarted");
-                return Err(Failed::outcome(text).with_found(&changed));
-            }
-            out.say(&format!("{node} accepts packages again; only packages with `failback` move back"));
+            let is_shutting_down = status.cluster.is_some_and(|cluster| cluster.nodes.iter().any(ends));
+            report(out, undrained(node, is_shutting_down)).map_err(|failed| failed.with_found(&changed))?;
             out.value(&changed);
             return Ok(());
         }
@@ -157,9 +155,7 @@ async fn shut_down(client: &Client, out: &Out) -> Result<(), Failed> {
     let steps = &out.brief().naming_packages();
     let moves = async {
         for moving in &leaving.moving {
-            forced
-                .follow(client, steps, &moving.package, moving.index, |view| evacuation_status(view, &moving.from))
-                .await?;
+            forced.follow(client, steps, &moving.package, moving.index, |view| evacuated(view, &moving.from)).await?;
         }
         tokio::select! {
             () = wait_for_peer_shutdown(client) => {}
@@ -317,25 +313,5 @@ async fn renew_leave(client: &Client, target: &Target) {
         sleep(RENEW_LEAVE_EVERY).await;
         // A failed request is retried in the next round.
         let _ = client.call::<_, Leaving>(target.clone(), &serde_json::json!({})).await;
-    }
-}
-
-fn evacuation_status(view: &PackageView, from: &NodeName) -> GoalStatus {
-    match view.state {
-        StateWord::Halted => GoalStatus::Reached(format!("package '{}' is {}", view.name, view.headline())),
-        StateWord::Held | StateWord::Awaiting => {
-            GoalStatus::Missed(format!("package '{}' is {}", view.name, view.headline()))
-        }
-        StateWord::Running if view.owner.as_ref() != Some(from) => {
-            let owner = view.owner.as_ref().map_or_default(ToString::to_string);
-            GoalStatus::Reached(format!("package '{}' runs on {owner}", view.name))
-        }
-        // No other node can take the package: they are shutting down too, or it has failed there.
-        StateWord::FailingOver if view.nodes.iter().all(|node| !node.eligible) => {
-            GoalStatus::Reached(format!("package '{}' is not running on any node: {}", view.name, view.headline()))
-        }
-        StateWord::Running | StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => {
-            GoalStatus::Wait
-        }
     }
 }

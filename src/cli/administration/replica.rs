@@ -13,12 +13,13 @@ use crate::api::types::operations::{CopyRequest, SeedRequest};
 use crate::api::types::{Changed, Examined, NodeRequest, Progress};
 use crate::cli::client::Client;
 pub use crate::cli::compat::args::ReplicaArgs;
-use crate::cli::everyday::run::started;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::follow::{follow, report};
 use crate::cli::grammar::ReplicaCommand;
 use crate::cli::print::Out;
 use crate::engine::LogIndex;
+use crate::engine::outcome::Outcome;
+use crate::engine::outcome::start::started;
 use crate::engine::replication::{FileComparison, ReplicaView};
 use crate::engine::state::Desired;
 use crate::engine::view::{NodeView, PackageView};
@@ -262,17 +263,13 @@ async fn await_copy(
             out.progress(&format!("  {node}: {shown}"));
         }
         match status {
-            GoalStatus::Wait => grace = None,
-            GoalStatus::Reached(text) => {
-                out.say(&text);
-                return Ok(());
-            }
-            GoalStatus::Missed(text) => return Err(Failed::outcome(text)),
-            GoalStatus::Unavailable(text) => {
+            Outcome::InProgress => grace = None,
+            Outcome::Unserved(text) => {
                 if grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(PROBLEM_GRACE))).now_or_never().is_some() {
                     return Err(Failed::outcome(text));
                 }
             }
+            ended => return report(out, ended),
         }
         seen = client.get::<Progress>(Route::Changes.query(&format!("after={seen}&within_ms=1000"))).await?.applied;
     }
@@ -314,7 +311,7 @@ pub(in crate::cli) async fn until_reloaded(
     }
 }
 
-fn judge(copy: &ReplicaView, view: &PackageView, source: Source) -> GoalStatus {
+fn judge(copy: &ReplicaView, view: &PackageView, source: Source) -> Outcome {
     let package = &copy.package;
     let node = &copy.node;
     let is_running = |it: &&NodeView| it.resources.iter().any(|it| it.state.is_up_or_failed());
@@ -327,12 +324,12 @@ fn judge(copy: &ReplicaView, view: &PackageView, source: Source) -> GoalStatus {
     };
     match problem {
         _ if copy.is_ready() => {
-            GoalStatus::Reached(format!("the copy of '{package}' on {node} is {}", copy.status.word()))
+            Outcome::Succeeded(format!("the copy of '{package}' on {node} is {}", copy.status.word()))
         }
-        None => GoalStatus::Wait,
+        None => Outcome::InProgress,
         Some(why) => {
             let logs = format!("see `pkgctl logs {package} --node {node}`");
-            GoalStatus::Unavailable(match source {
+            Outcome::Unserved(match source {
                 Source::Rebuild => {
                     format!("cannot rebuild the copy on {node}: {why}. The rebuild is retried automatically; {logs}")
                 }

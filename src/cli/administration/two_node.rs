@@ -11,11 +11,12 @@ use crate::api::types::{Changed, Status, WorkedOn};
 use crate::cli::args::Args;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::follow::follow;
 use crate::cli::print::Out;
 use crate::cli::{changed, effects};
 use crate::engine::maintenance::Scope;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::outcome::switchover::taken_over;
+use crate::engine::view::PackageView;
 use crate::engine::{LogIndex, Reply};
 use crate::package::{Millis, NodeName};
 
@@ -182,14 +183,7 @@ pub(super) async fn follow_packages(
     let maintenance: Vec<WorkedOn> = client.after_change().get(Route::Maintenance).await?;
     let judge = |view: &PackageView| {
         let scopes = [Scope::Everything, Scope::Package(view.name.clone())];
-        let is_blocked =
-            maintenance.iter().any(|one| scopes.contains(&one.scope)) || view.nodes.iter().all(|node| !node.eligible);
-        match view.state {
-            StateWord::FailingOver if is_blocked => {
-                GoalStatus::Unavailable(format!("package '{}' is {}", view.name, view.headline()))
-            }
-            _ => effects::restarted(view, index),
-        }
+        taken_over(view, index, maintenance.iter().any(|one| scopes.contains(&one.scope)))
     };
     let mut result = Ok(());
     for package in &peer.owns {

@@ -11,17 +11,18 @@ use serde::Serialize;
 
 use super::check::{CheckOutcome, check_on_nodes, with_node_findings};
 use crate::api::route::Route;
-use crate::api::types::operations::RolloutStatus;
 use crate::api::types::{Changed, DefineRequest, Examined, NodeRequest, PackageDetail};
 use crate::bounded::{self, Limit};
 use crate::cli::client::Client;
 use crate::cli::everyday::rollout;
-use crate::cli::everyday::run::running;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::follow::follow;
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::{Out, when};
 use crate::config::FILE_LIMIT;
+use crate::engine::outcome::Outcome;
+use crate::engine::outcome::rollout::RolloutStatus;
+use crate::engine::outcome::start::running;
 use crate::engine::state::Desired;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::kind::database_replacement;
@@ -194,9 +195,9 @@ impl Defined {
 
 /// Whether the package runs with its new definition. Until the owner applies the update, the status still describes the
 /// old run.
-fn runs_again(view: &PackageView, before: &PackageView) -> GoalStatus {
+fn runs_again(view: &PackageView, before: &PackageView) -> Outcome {
     let is_old = (view.state, view.since, view.token) == (StateWord::Running, before.since, before.token);
-    if is_old { GoalStatus::Wait } else { running(view) }
+    if is_old { Outcome::InProgress } else { running(view) }
 }
 
 /// Warnings about invisible or look-alike characters, typically pasted from a web page, in values that are passed to

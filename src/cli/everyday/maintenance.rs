@@ -18,6 +18,7 @@ use crate::cli::forced::ForcedStops;
 use crate::cli::print::{Out, when};
 use crate::engine::LogIndex;
 use crate::engine::maintenance::Scope;
+use crate::engine::outcome::node::{maintenance_ended, still_covered};
 use crate::package::{Millis, NodeName, PackageName};
 
 pub const EXAMPLES: &str = "\
@@ -196,14 +197,12 @@ async fn off(client: &Client, out: &Out, end: &End) -> Result<(), Failed> {
     out.say(&match scope {
         Scope::Everything if is_unchanged => "cluster-wide maintenance was not on".to_owned(),
         Scope::Node(_) | Scope::Package(_) if is_unchanged => format!("maintenance was not on for {scope}"),
-        // Maintenance of single nodes and packages continues.
-        Scope::Everything => "cluster-wide maintenance has ended".to_owned(),
-        Scope::Node(_) | Scope::Package(_) => format!("maintenance has ended for {scope}"),
+        Scope::Everything | Scope::Node(_) | Scope::Package(_) => maintenance_ended(&scope),
     });
     if let Scope::Package(name) = &scope
         && rollout::status(&client.after_change(), name).await.is_ok_and(|status| status.maintenance.is_some())
     {
-        out.warn(&format!("node or cluster maintenance still covers '{name}'; `pkgctl maintenance` lists it"));
+        out.warn(&still_covered(name));
     }
     let mut forced = ForcedStops::default();
     let mut result = Ok(());
@@ -227,11 +226,7 @@ async fn deferred_updates(client: &Client, scope: &Scope) -> Result<Vec<(Package
     };
     let deferred = async |name: PackageName| {
         let status = rollout::status(client, &name).await?;
-        let is_deferred = status.step.is_some() && status.maintenance.is_some();
-        if !is_deferred {
-            return Ok(None);
-        }
-        Ok::<_, Failed>(status.began.map(|began| (name, began)))
+        Ok::<_, Failed>(status.deferred().map(|began| (name, began)))
     };
     let found: Vec<_> = stream::iter(names).map(deferred).buffered(CONCURRENT_QUERIES).try_collect().await?;
     Ok(found.into_iter().flatten().collect())

@@ -6,18 +6,19 @@ use clap::Parser;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::run::running;
 use crate::api::route::Route;
 use crate::api::routes::WithEffects;
-use crate::api::types::operations::{RestartRequest, RolloutStatus};
+use crate::api::types::operations::RestartRequest;
 use crate::api::types::{Changed, PackageDetail, Progress};
 use crate::cli::client::Client;
 use crate::cli::effects::Warned;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{follow, wait_limit};
+use crate::cli::follow::{failure, follow, wait_limit};
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
 use crate::engine::LogIndex;
+use crate::engine::outcome::rollout::RolloutStatus;
+use crate::engine::outcome::start::running;
 use crate::engine::view::PackageView;
 use crate::package::{Check, Package, PackageName, Resource};
 
@@ -71,19 +72,15 @@ pub(in crate::cli) async fn wait(
     forced: &mut ForcedStops,
 ) -> Result<PackageView, Failed> {
     let ended = follow_steps(&client.after_change(), out, action, name).await?;
-    if ended.began != Some(index) {
-        return Err(Failed::outcome(format!(
-            "the {action} of package '{name}' was superseded by another change; see `pkgctl status {name}`"
-        )));
-    }
-    if ended.failure.is_some() {
-        crate::cli::last_output::print(client, out, name, Some(index)).await;
-    }
-    let failed = ended.failure.map(|why| {
-        let next = if ended.restored { "the previous definition was restored; see" } else { "see" };
-        let text = format!("cannot {action} package '{name}': {why}; {next} `pkgctl logs {name}` on that node");
-        Failed::outcome(text).with_found(&json!({"restored": ended.restored}))
-    });
+    let failed = match failure(ended.outcome(action, name, index)) {
+        // The rollout is suspended or superseded, so the rest of its status says nothing about this request.
+        Some(failed) if ended.step.is_some() || ended.began != Some(index) => return Err(failed),
+        Some(failed) => {
+            crate::cli::last_output::print(client, out, name, Some(index)).await;
+            Some(failed.with_found(&json!({"restored": ended.restored})))
+        }
+        None => None,
+    };
     let recovery = async {
         let view = forced.follow(client, out, name, index, running).await?;
         for dependent in &ended.dependents {
@@ -101,13 +98,13 @@ pub(in crate::cli) async fn wait(
     }
 }
 
-/// Shows each step until there is none left.
+/// Shows each step until there is none left, or maintenance suspends them.
 async fn follow_steps(client: &Client, out: &Out, action: &str, name: &PackageName) -> Result<RolloutStatus, Failed> {
     let detail: PackageDetail = client.get(Route::Package.of(name)).await?;
     let mut current = status(client, name).await?;
     while let Some(step) = current.step.clone() {
         if current.maintenance.is_some() {
-            return Err(Failed::waiting(format!("the {action} of package '{name}' continues when maintenance ends")));
+            break;
         }
         let next = async {
             let mut seen = LogIndex(0);

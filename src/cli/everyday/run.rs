@@ -6,12 +6,11 @@ use crate::api::route::Route;
 use crate::api::types::{Changed, NodeRequest};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::follow::follow;
 use crate::cli::grammar::Steps;
 use crate::cli::print::Out;
 use crate::engine::Reply;
-use crate::engine::state::Desired;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::outcome::start::started;
 use crate::package::{NodeName, PackageName};
 
 /// `pkgctl run`.
@@ -82,68 +81,6 @@ pub(super) async fn request(client: &Client, package: &PackageName, node: Option
 /// The output of `--no-wait`.
 pub(super) fn requested(package: &PackageName) -> String {
     format!("start of package '{package}' was requested; `pkgctl status {package}` shows the progress")
-}
-
-/// Like [`running`], but also fails once the package has failed on every node since `run`, even if a retry delay has
-/// already ended.
-pub(in crate::cli) fn started(view: &PackageView) -> GoalStatus {
-    match running(view) {
-        GoalStatus::Wait if view.was_failed_by_all() => {
-            // The first node's retry delay can end before the last node fails, and then replaces the package's reason.
-            let failed = view.nodes.iter().filter(|node| !node.permitted && node.failures > 0);
-            let causes: Vec<String> = failed.map(|node| format!("; {} {}", node.name, node.why)).collect();
-            GoalStatus::Missed(format!(
-                "cannot start package '{}': it has failed on every eligible node and will be retried{}. Run `pkgctl \
-                 logs {}` on one of them to see why",
-                view.name,
-                causes.concat(),
-                view.name
-            ))
-        }
-        status => status,
-    }
-}
-
-/// The goal that the package is running.
-pub fn running(view: &PackageView) -> GoalStatus {
-    let owner = view.owner.as_ref().map_or_default(ToString::to_string);
-    let token = view.token.map_or_default(|t| t.to_string());
-    match view.state {
-        // An every-node resource can be unhealthy on all nodes.
-        StateWord::Running if view.unreached => GoalStatus::Unavailable(format!(
-            "package '{}' runs on {owner} (token {token}), but {}; see `pkgctl status {}`",
-            view.name, view.reason, view.name
-        )),
-        StateWord::Running => GoalStatus::Reached(format!("package '{}' runs on {owner} (token {token})", view.name)),
-        StateWord::Awaiting => GoalStatus::Missed(format!(
-            "package '{}' is {}. Once that is resolved, it starts automatically",
-            view.name,
-            view.headline()
-        )),
-        StateWord::Halted if view.desired == Desired::Running && view.nodes.iter().any(|node| node.permitted) => {
-            awaits_dependency(view)
-        }
-        StateWord::Halted | StateWord::Held => GoalStatus::Missed(format!(
-            "package '{}' is {}; see `pkgctl status {}` and `pkgctl logs {} --node NODE` for the cause",
-            view.name,
-            view.headline(),
-            view.name,
-            view.name
-        )),
-        StateWord::FailingOver if view.failed_everywhere() => GoalStatus::Missed(format!(
-            "cannot start package '{}': {}. Run `pkgctl logs {}` on a failed node to see why",
-            view.name, view.reason, view.name
-        )),
-        StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
-    }
-}
-
-pub(super) fn awaits_dependency(view: &PackageView) -> GoalStatus {
-    GoalStatus::Missed(format!(
-        "package '{}' is {}; it will start automatically once its dependency is running",
-        view.name,
-        view.headline()
-    ))
 }
 
 /// `pkgctl clear P --node N`.

@@ -14,9 +14,9 @@ use crate::api::types::PackageDetail;
 use crate::cli::changed;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, follow};
+use crate::cli::follow::follow;
 use crate::cli::print::Out;
-use crate::engine::view::PackageView;
+use crate::engine::outcome::start::{started, started_without_dependency};
 use crate::package::PackageName;
 
 /// Each package's JSON result, or its failure.
@@ -46,21 +46,14 @@ pub(in crate::cli) async fn run(client: &Client, out: &Out, verb: &RunCommand) -
     let mut missed = Vec::new();
     for (package, bases) in requested.into_iter().rev() {
         let is_blocked = bases.iter().any(|base| missed.contains(&base));
-        let outcome = follow(client, &out.brief().naming_packages(), package, |view| started(view, is_blocked)).await;
+        let judge = if is_blocked { started_without_dependency } else { started };
+        let outcome = follow(client, &out.brief().naming_packages(), package, judge).await;
         if outcome.as_ref().is_err_and(Failed::is_outcome) {
             missed.push(package);
         }
         outcomes.insert(package, outcome.map(to_json));
     }
     report(out, "start", packages, outcomes, json!({}))
-}
-
-/// `is_blocked`: a dependency has failed to start, so a wait for an owner would only time out.
-fn started(view: &PackageView, is_blocked: bool) -> GoalStatus {
-    match run::started(view) {
-        GoalStatus::Wait if is_blocked && view.owner.is_none() => run::awaits_dependency(view),
-        status => status,
-    }
 }
 
 /// `pkgctl halt`, with results like those of [`run`].

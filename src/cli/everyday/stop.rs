@@ -8,13 +8,11 @@ use crate::api::routes::WithEffects;
 use crate::api::types::{Status, StopRequest, Stopped};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, is_owned_since, owner_name};
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
-use crate::engine::LogIndex;
 use crate::engine::command::StopScope;
-use crate::engine::state::Desired;
-use crate::engine::view::{NodeView, PackageView, StateWord};
+use crate::engine::outcome::stop::stopped;
+use crate::engine::view::PackageView;
 use crate::package::{NodeName, On, PackageName};
 
 /// `pkgctl stop`.
@@ -120,10 +118,10 @@ pub(super) async fn wait(
     let package = &verb.package;
     let scope = verb.scope();
     let stays_down = response.stopping.contains(package);
-    let stopped = response.answer;
+    let Stopped { index, node } = response.answer;
     let mut forced = ForcedStops::default();
     let view = forced
-        .follow(client, out, package, stopped.index, |view| goal_status(view, &scope, &stopped, stays_down))
+        .follow(client, out, package, index, |view| stopped(view, &scope, node.as_ref(), index, stays_down))
         .await?;
     if scope == StopScope::Everywhere && view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
         warn_of_down_nodes(client, out, &view).await;
@@ -141,60 +139,5 @@ async fn warn_of_down_nodes(client: &Client, out: &Out, view: &PackageView) {
     let down = status.cluster.iter().flat_map(|cluster| &cluster.nodes).filter(|node| node.session.is_none());
     for node in down.filter(|node| view.nodes.iter().any(|listed| listed.name == node.name)) {
         out.warn(&format!("{} is down; {consequence}", node.name));
-    }
-}
-
-/// `stays_down`: the planner has predicted that no node takes over.
-fn goal_status(view: &PackageView, scope: &StopScope, stopped: &Stopped, stays_down: bool) -> GoalStatus {
-    let name = &view.name;
-    let again = format!("`pkgctl run {name}` starts it again");
-    // A standby that is only down may return in time.
-    let may_take_over = |node: &NodeView| node.eligible || (node.permitted && node.since.is_some());
-    let has_no_node = stays_down && view.owner.is_none() && !view.nodes.iter().any(may_take_over);
-    let is_replicated = view.resources.iter().any(|one| one.resource.is_replicated());
-    match (scope, &stopped.node, view.state) {
-        (_, _, StateWord::Held) => GoalStatus::Missed(format!("package '{name}' is {}", view.headline())),
-        // A node withdraws its report once its every-node resources have stopped.
-        (StopScope::Everywhere, _, StateWord::Halted) if view.nodes.iter().any(|node| !node.resources.is_empty()) => {
-            GoalStatus::Wait
-        }
-        (StopScope::Everywhere, _, StateWord::Halted) => {
-            GoalStatus::Reached(format!("package '{name}' is stopped in the whole cluster; {again}"))
-        }
-        (StopScope::Everywhere, ..) if view.desired == Desired::Running => GoalStatus::Missed(format!(
-            "package '{name}' was started again by a later request; it is {}",
-            view.headline()
-        )),
-        (_, _, StateWord::Awaiting) if view.owner.is_some() => super::run::running(view),
-        // A replica can turn out to lack writes only during the handover.
-        (StopScope::Owner | StopScope::Node(_), _, StateWord::Awaiting) if !stays_down && is_replicated => {
-            GoalStatus::Missed(format!(
-                "package '{name}' is stopped and no node can take over: {}; {again}",
-                view.reason
-            ))
-        }
-        (StopScope::Owner | StopScope::Node(_), _, StateWord::Halted | StateWord::Awaiting) => GoalStatus::Reached(
-            format!("package '{name}' is stopped and no node has taken over: {}; {again}", view.reason),
-        ),
-        (StopScope::Owner | StopScope::Node(_), ..) if view.failed_everywhere() || has_no_node => {
-            GoalStatus::Reached(format!("package '{name}' is stopped and no node has taken over: {}", view.reason))
-        }
-        (StopScope::Owner | StopScope::Node(_), Some(node), StateWord::Running) => elsewhere(view, node, stopped.index),
-        (StopScope::Everywhere | StopScope::Owner | StopScope::Node(_), ..) => GoalStatus::Wait,
-    }
-}
-
-/// The result for a package that is running: success on another node, and failure on the node where it was stopped.
-fn elsewhere(view: &PackageView, node: &NodeName, stopped: LogIndex) -> GoalStatus {
-    let name = &view.name;
-    let owner = owner_name(view);
-    let stays_out = format!("{node} is disabled for this package until `pkgctl run {name}`");
-    match view.owner.as_ref() == Some(node) {
-        true => GoalStatus::Missed(format!("package '{name}' runs on {node}: it was started again by a later request")),
-        false if is_owned_since(view, stopped) && view.unreached => super::run::running(view),
-        false if is_owned_since(view, stopped) => {
-            GoalStatus::Reached(format!("package '{name}' stopped on {node} and respawned on {owner}; {stays_out}"))
-        }
-        false => GoalStatus::Reached(format!("package '{name}' runs on {owner}; {stays_out}")),
     }
 }

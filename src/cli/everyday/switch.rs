@@ -8,11 +8,10 @@ use crate::api::types::{MoveRequest, Moving, PackageDetail};
 use crate::cli::client::Client;
 use crate::cli::effects::{self, Warned};
 use crate::cli::exit::Failed;
-use crate::cli::follow::{GoalStatus, is_owned_since, owner_name};
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
-use crate::engine::event::EventKind;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::outcome::switchover;
+use crate::engine::view::PackageView;
 use crate::package::kind::{Replicated, ReplicationMode};
 use crate::package::{NodeName, PackageName};
 
@@ -109,7 +108,8 @@ async fn complete(
     let out = &out.brief();
     // The dependents come first: if one fails to start, the package moves back.
     let dependents = effects::wait(client, out, forced, started, moving.index).await;
-    let moved = forced.follow(client, out, &moving.package, moving.index, |view| goal_status(view, moving)).await;
+    let judge = |view: &PackageView| switchover::moved(view, &moving.from, &moving.to, moving.index);
+    let moved = forced.follow(client, out, &moving.package, moving.index, judge).await;
     let displaced = effects::wait_for_displaced(client, out, forced, &started.displaced, moving.index).await;
     let dependents = effects::both(dependents, displaced);
     match moved {
@@ -124,37 +124,5 @@ async fn complete(
 /// Why the package failed on the target, if it did.
 async fn failure(client: &Client, moving: &Moving) -> Option<String> {
     let detail: PackageDetail = client.get(Route::Package.of(&moving.package)).await.ok()?;
-    let mut since = detail.events.iter().filter(|event| event.index > moving.index);
-    let failed =
-        since.find(|event| event.stored_kind() == EventKind::Failed && event.node.as_ref() == Some(&moving.to))?;
-    Some(failed.why.to_string())
-}
-
-fn goal_status(view: &PackageView, moving: &Moving) -> GoalStatus {
-    let name = &view.name;
-    let reason = &view.reason;
-    match view.state {
-        StateWord::Running if !is_owned_since(view, moving.index) => GoalStatus::Missed(format!(
-            "package '{name}' stays on {}: the move was cancelled by a later change",
-            moving.from
-        )),
-        StateWord::Running if view.owner.as_ref() == Some(&moving.to) && view.unreached => super::run::running(view),
-        StateWord::Running if view.owner.as_ref() == Some(&moving.to) => {
-            GoalStatus::Reached(format!("package '{name}' moved from {} to {}", moving.from, moving.to))
-        }
-        StateWord::Running => {
-            let to = &moving.to;
-            let owner = owner_name(view);
-            GoalStatus::Missed(format!(
-                "package '{name}' did not start on {to} or has since left it; it runs on {owner} ({reason})"
-            ))
-        }
-        StateWord::Halted | StateWord::Held | StateWord::Awaiting => {
-            GoalStatus::Missed(format!("package '{name}' is {}", view.headline()))
-        }
-        StateWord::FailingOver if view.failed_everywhere() => {
-            GoalStatus::Missed(format!("package '{name}' is {}", view.headline()))
-        }
-        StateWord::Starting | StateWord::Stopping | StateWord::Moving | StateWord::FailingOver => GoalStatus::Wait,
-    }
+    switchover::failure_on(&detail.view, &detail.events, &moving.to, moving.index)
 }

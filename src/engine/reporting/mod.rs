@@ -6,6 +6,7 @@
 //! - `event_kind`: the table of all kinds of event.
 //! - `serving`: whether a package serves its clients. [`recovery`]: the stored facts about failures that it needs.
 //! - [`view`]: package status. [`outage`]: when an outage is announced. [`notice`]: notifications.
+//! - [`outcome`]: how an operation has ended. `standby`: whether a node could take over a package.
 //! - `drift`: the files that differ between the nodes.
 //! - `marker`: facts that released formats carry as text.
 //! - [`output`] and `package_log`: the output of programs, and the format of a package's log.
@@ -18,6 +19,7 @@ pub mod ledger;
 pub(crate) mod marker;
 pub mod notice;
 pub mod outage;
+pub mod outcome;
 pub mod output;
 pub(crate) mod package_log;
 pub mod reason;
@@ -25,4 +27,5 @@ pub mod recent;
 pub mod recovery;
 pub mod scan;
 pub(crate) mod serving;
+pub(crate) mod standby;
 pub mod view;

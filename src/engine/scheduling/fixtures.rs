@@ -1,4 +1,4 @@
-//! A cluster and packages for the unit tests of this folder.
+//! A cluster and packages for the unit tests of the planner and of its reports.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::engine::{
 use crate::package::{Constraints, NodeName, Package, parse};
 
 /// A cluster with one node for each given capacity.
-pub(super) fn cluster(level: Level, rooms: &[u32]) -> State {
+pub(in crate::engine) fn cluster(level: Level, rooms: &[u32]) -> State {
     let cluster = Cluster {
         id: ClusterId(1),
         name: "c".to_owned(),
@@ -38,7 +38,7 @@ pub(super) fn cluster(level: Level, rooms: &[u32]) -> State {
 }
 
 /// The package `p{at}`, which lists all nodes in an order that depends on `at`.
-pub(super) fn package(at: usize, nodes: usize, wishes: Constraints) -> Package {
+pub(in crate::engine) fn package(at: usize, nodes: usize, wishes: Constraints) -> Package {
     let text = format!(
         "name = \"p{at}\"\nnodes = [{}]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n",
         (1..=nodes).map(|node| format!("\"n{}\"", (node + at) % nodes + 1)).join(", ")

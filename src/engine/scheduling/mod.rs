@@ -9,7 +9,7 @@
 
 pub mod dependencies;
 #[cfg(test)]
-mod fixtures;
+pub(super) mod fixtures;
 pub mod forecast;
 pub mod maintenance;
 pub mod occupancy;

@@ -31,6 +31,7 @@ Every action shows a preview first; press y to confirm.";
 /// The maximum numbers of warnings and past incidents to show.
 const WARNINGS_MAX: usize = 3;
 const PAST_MAX: usize = 5;
+const MESSAGE_LINES_MAX: u16 = 8;
 
 static COLOURED: LazyLock<bool> = LazyLock::new(|| std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty()));
 
@@ -49,14 +50,18 @@ fn dim() -> Style {
 pub fn draw(frame: &mut Frame, screen: &Screen, now: WallMillis) {
     let warnings = warnings(screen);
     let [one, two, some] = [1, 2, lines(&warnings)].map(Constraint::Length);
-    let heights = [one, some, one, Constraint::Min(3), two, one];
+    let footer = footer(screen);
+    // The reason of an outcome rarely fits into one line. Wrapping at words can take one more.
+    let full_lines = footer.width() / (usize::from(frame.area().width) + 1);
+    let footer_lines = if full_lines == 0 { 1 } else { u16::try_from(full_lines + 2).unwrap_or(u16::MAX) };
+    let heights = [one, some, one, Constraint::Min(3), two, Constraint::Length(footer_lines.min(MESSAGE_LINES_MAX))];
     let [top, warned, nodes, list, why, bottom] = Layout::vertical(heights).areas(frame.area());
     frame.render_widget(headline(screen), top);
     frame.render_widget(Paragraph::new(warnings), warned);
     frame.render_widget(Paragraph::new(nodes_line(screen)), nodes);
     packages(frame, screen, list, now);
     frame.render_widget(Paragraph::new(reason(screen)).wrap(Wrap { trim: true }), why);
-    frame.render_widget(Paragraph::new(footer(screen)), bottom);
+    frame.render_widget(Paragraph::new(footer).wrap(Wrap { trim: true }), bottom);
     let under = list.union(nodes).union(why);
     match &screen.overlay {
         Overlay::None => {}
@@ -237,6 +242,7 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
+    use super::super::screen::Update;
     use super::super::screen::tests::{overview, press};
     use super::*;
 
@@ -270,6 +276,15 @@ mod tests {
             press(&mut screen, "v");
         }
         assert!(shown(&screen).contains("p29"), "{}", shown(&screen));
+    }
+
+    #[test]
+    fn the_whole_reason_of_an_outcome_is_shown() {
+        let mut screen = Screen::new(overview(&["a"]));
+        let reason = format!("{}the-end", "word ".repeat(50));
+        screen.apply(Update::ended(&Action::Move("a".parse().unwrap(), None), "rolled_back", &reason));
+        let board = shown(&screen);
+        assert!(board.contains("move a: rolled back: word") && board.contains("the-end"), "{board}");
     }
 
     #[test]

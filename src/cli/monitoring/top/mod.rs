@@ -13,19 +13,22 @@ use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use ratatui::crossterm::event::{self, Event, KeyEventKind};
+use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use self::screen::{Action, Detail, Effect, Screen, Update};
 use crate::api::route::Route;
-use crate::api::types::Asker;
+use crate::api::types::operations::OutcomeReport;
 use crate::api::types::overview::Overview;
+use crate::api::types::{Asker, Progress};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::WallMillis;
 use crate::engine::forecast::Forecast;
 use crate::engine::incident::IncidentRecord;
+use crate::engine::outcome::Outcome;
 use crate::engine::view::PackageView;
 use crate::net::http::Call;
 use crate::package::PackageName;
@@ -34,6 +37,8 @@ use crate::package::PackageName;
 const POLL_MS: u64 = 4_000;
 /// Delay before a failed overview request is retried.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How often a failed query for an outcome is repeated.
+const OUTCOME_RETRIES: u32 = 30;
 /// How often elapsed times are refreshed. Only changed cells are sent to the terminal.
 const TICK: Duration = Duration::from_secs(5);
 /// How far back the incidents of a package are shown.
@@ -100,6 +105,9 @@ async fn show(
             Effect::FetchDetail(name) => requests.push(fetch_detail(client, name).boxed_local()),
             Effect::Preview(action) => requests.push(preview(client, action).boxed_local()),
             Effect::Perform(action) => requests.push(perform(client, action).boxed_local()),
+            Effect::AwaitOutcome(action, operation) => {
+                requests.push(await_outcome(client, action, operation).boxed_local())
+            }
         }
     }
 }
@@ -150,8 +158,48 @@ async fn preview(client: &Client, action: Action) -> Update {
 }
 
 async fn perform(client: &Client, action: Action) -> Update {
-    let done = client.call::<_, serde_json::Value>(action.target(), &action.body()).await;
-    Update::Message(done.map_or_else(|failed| failed.message, |_| format!("{}: requested", action.title())))
+    match client.call::<_, Value>(action.target(), &action.body()).await {
+        Ok(response) => Update::Accepted { operation: action.operation(response), action },
+        Err(failed) if failed.is_refusal() => {
+            let refused = Outcome::Refused(failed.message);
+            Update::ended(&action, refused.word(), refused.reason().unwrap_or_default())
+        }
+        Err(failed) => Update::Message(format!("{}: {}", action.title(), failed.message)),
+    }
+}
+
+/// Waits for the agent's verdict on an accepted request.
+async fn await_outcome(client: &Client, action: Action, operation: Value) -> Update {
+    let client = client.after_change();
+    let ended = async {
+        let mut retries = 0..OUTCOME_RETRIES;
+        loop {
+            let report: OutcomeReport = match client.call(Route::Outcome, &operation).await {
+                // The client repeats no POST, but this one only reads, and an election must not hide the outcome.
+                Err(failed) if (failed.is_unreachable() || failed.is_unknown()) && retries.next().is_some() => {
+                    sleep(PAUSE).await;
+                    continue;
+                }
+                answer => answer?,
+            };
+            if report.is_final {
+                return Ok::<_, Failed>(report);
+            }
+            client.get::<Progress>(Route::Changes.query(&format!("after={}&within_ms=1000", report.applied))).await?;
+        }
+    };
+    match ended.await {
+        Ok(report) => {
+            Update::ended(&action, &report.outcome, &[vec![report.reason], report.warnings].concat().join("; "))
+        }
+        Err(failed) if failed.is_any_of(&["no_such_route"]) => Update::Message(format!(
+            "{}: requested. This agent is too old to report the outcome; see the package's state",
+            action.title()
+        )),
+        Err(failed) => {
+            Update::Message(format!("{}: requested, but the outcome is unknown: {}", action.title(), failed.message))
+        }
+    }
 }
 
 /// The elapsed time in short form, such as `5 min`.

@@ -57,6 +57,21 @@ impl Action {
         }
     }
 
+    /// The body for `/v1/outcome`, from the response to the request.
+    pub fn operation(&self, mut response: Value) -> Value {
+        let (operation, package) = match self {
+            Action::Run(name) => ("run", name),
+            Action::Stop(name) => ("stop", name),
+            Action::Halt(name) => ("halt", name),
+            Action::Move(name, _) => ("move", name),
+        };
+        if let Some(fields) = response.as_object_mut() {
+            fields.insert("operation".to_owned(), operation.into());
+            fields.insert("package".to_owned(), package.as_str().into());
+        }
+        response
+    }
+
     /// The request body.
     pub fn body(&self) -> Value {
         match self {
@@ -96,8 +111,20 @@ pub enum Update {
         action: Action,
         forecast: Result<Forecast, String>,
     },
-    /// A line for the bottom of the screen.
+    /// The cluster has accepted an action. `operation` is the body for `/v1/outcome`.
+    Accepted {
+        action: Action,
+        operation: Value,
+    },
+    /// Text for the bottom of the screen.
     Message(String),
+}
+
+impl Update {
+    /// An action's outcome, which is a word of the API.
+    pub fn ended(action: &Action, outcome: &str, reason: &str) -> Self {
+        Self::Message(format!("{}: {}: {reason}", action.title(), outcome.replace('_', " ")))
+    }
 }
 
 /// Work for the event loop.
@@ -109,6 +136,7 @@ pub enum Effect {
     FetchDetail(PackageName),
     Preview(Action),
     Perform(Action),
+    AwaitOutcome(Action, Value),
 }
 
 /// The panel that covers the package list.
@@ -209,6 +237,10 @@ impl Screen {
                 self.overlay = Overlay::Confirm(action, forecast);
             }
             Update::Previewed { .. } => {}
+            Update::Accepted { action, operation } => {
+                self.message = Some(format!("{}: waiting", action.title()));
+                return Effect::AwaitOutcome(action, operation);
+            }
             Update::Message(text) => self.message = Some(text),
         }
         Effect::Nothing
