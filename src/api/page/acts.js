@@ -1,9 +1,10 @@
-// Operator actions: the dialog that shows a preview, the progress and the result.
+// Operator actions: their buttons, and the dialog that previews them.
 
-import { get, packagePath, poll, Refusal, send } from "./api.js";
+import { get, packagePath } from "./api.js";
 import { byId, fill, h } from "./dom.js";
 import { pastOf } from "./history.js";
-import { count, duration, plain, prose } from "./words.js";
+import { perform } from "./outcome.js";
+import { count, duration, prose } from "./words.js";
 
 /** @typedef {import("./api.js").PackageView} PackageView */
 /** @typedef {import("./api.js").Forecast} Forecast */
@@ -20,20 +21,10 @@ import { count, duration, plain, prose } from "./words.js";
  * @property {string} path The request path.
  * @property {unknown} body The request body.
  * @property {string} [method] POST by default.
- * @property {Finish} finish
+ * @property {Partial<import("pkgctl-api").Action>} operation What `v1/outcome` needs besides the response to the request.
+ * @property {() => Promise<string[]>} [advise] Fetches warnings to show with a success.
  */
 
-/**
- * Waits for the outcome of an accepted request, and describes it. Null if it is still in progress; throws if it failed.
- * @callback Finish
- * @param {number} index The log entry of the request.
- * @param {(words: string) => void} step Shows progress.
- * @param {Forecast | null} forecast What the preview showed.
- * @returns {Promise<string | null>}
- */
-
-/** How long to wait for the outcome of an action. */
-export const PATIENCE_MS = 120_000;
 /** Maximum number of packages that a preview lists by name. */
 const NAMED_MAX = 12;
 
@@ -56,7 +47,6 @@ export function may(asker, name) {
 export function buttons(view, asker, more) {
   const { name, owner, state } = view;
   if (!may(asker, name)) return null;
-  const runs = (/** @type {PackageView} */ now) => now.state === "running" && !now.unreached;
   /** @type {Act} */
   const run = {
     view,
@@ -65,7 +55,7 @@ export function buttons(view, asker, more) {
     plan: `run=${name}`,
     path: packagePath(name, "/run"),
     body: {},
-    finish: until(name, runs, true),
+    operation: { operation: "run", package: name },
   };
   /** @type {Act} */
   const halt = {
@@ -75,17 +65,18 @@ export function buttons(view, asker, more) {
     plan: `halt=${name}`,
     path: packagePath(name, "/stop"),
     body: { scope: "everywhere" },
-    finish: until(name, (now) => now.state === "halted"),
+    operation: { operation: "halt", package: name },
   };
-  const halted = view.desired === "halted" || state === "halted";
+  // A package that waits for a halted dependency has the state `halted` too, but starts with that dependency.
+  const halted = view.desired === "halted";
   const again = halted || view.nodes.some((node) => !node.permitted);
   return h(
     "p",
-    { class: "acts" },
-    again && button(halted ? "Run" : "Retry on all nodes", run),
+    { class: "acts", "data-key": "acts" },
+    again && button(halted || state === "halted" ? "Run" : "Retry on all nodes", run),
     more,
     !halted && owner && leaveButton(view, owner),
-    !halted && h("button", { type: "button", class: "destructive", click: () => preview(halt) }, "Stop everywhere"),
+    !halted && button("Stop everywhere", halt, "destructive"),
   );
 }
 
@@ -100,10 +91,10 @@ function leaveButton(view, owner) {
     view,
     title: `Stop ${name} on ${owner}?`,
     verb: "Stop package",
-    plan: `stop=${name}`,
+    plan: `stop=${name}&node=${owner}`,
     path: packagePath(name, "/stop"),
     body: { scope: { node: owner } },
-    finish: until(name, (now) => now.owner !== owner && now.state !== "failing_over" && now.state !== "starting"),
+    operation: { operation: "stop", package: name },
   };
   return button(`Stop on ${owner}`, stop);
 }
@@ -124,7 +115,7 @@ export function moveButton(view, node, asker) {
     plan: `move=${name}&node=${node.name}`,
     path: packagePath(name, "/move"),
     body: { to: node.name },
-    finish: until(name, (now) => now.owner === node.name && now.state === "running"),
+    operation: { operation: "move" },
   };
   return button("Move here", move);
 }
@@ -132,21 +123,28 @@ export function moveButton(view, node, asker) {
 /**
  * @param {string} words
  * @param {Act} act
+ * @param {string} [style]
  */
-export function button(words, act) {
-  return h("button", { type: "button", click: () => preview(act) }, words);
+export function button(words, act, style) {
+  // With the key, an update never turns the focused button into another one.
+  return h("button", { type: "button", class: style, "data-key": words, click: () => preview(act) }, words);
 }
 
 /**
  * Renders a forecast: which packages move where, and why.
  * @param {Forecast} forecast
  */
-export function outcome({ majority, survives, packages }) {
+export function renderForecast({ majority, survives, packages, staying = [] }) {
   const named = packages.slice(0, NAMED_MAX).map(({ package: name, from, to, why }) => {
     const starts = from === to ? `restarts on ${to}` : from ? `moves from ${from} to ${to}` : `starts on ${to}`;
     const way = to ? starts : from ? `stops on ${from} and does not start elsewhere` : "does not run on any node";
     return h("li", { class: to ? "" : "nowhere" }, h("b", {}, name), ` ${way}`, why && h("small", {}, prose(why)));
   });
+  const stay = staying
+    .slice(0, NAMED_MAX)
+    .map(({ package: name, why }) =>
+      h("li", { class: "nowhere" }, h("b", {}, name), " cannot move, and stays", h("small", {}, prose(why))),
+    );
   const rest = packages.length - named.length;
   const nowhere = packages.filter((one) => !one.to).length;
   const spare =
@@ -165,7 +163,11 @@ export function outcome({ majority, survives, packages }) {
           ? "The cluster would lose quorum: no failover and no changes would be possible without an operator."
           : "The cluster would lose quorum: packages would stop and no changes would be possible.",
       ),
-    packages.length === 0 && h("p", {}, "No packages are affected."),
+    staying.length > 0 && [
+      h("p", { class: "alarm" }, `${count(staying.length, "package")} would stay on the node.`),
+      h("ul", {}, stay, staying.length > stay.length && h("li", {}, `and ${staying.length - stay.length} more`)),
+    ],
+    packages.length === 0 && staying.length === 0 && h("p", {}, "No packages are affected."),
     packages.length > NAMED_MAX &&
       h("p", {}, `${count(packages.length, "package")} would move or stop; ${nowhere} would not run on any node.`),
     h("ul", {}, named, rest > 0 && h("li", {}, `and ${rest} more`)),
@@ -180,21 +182,28 @@ export function outcome({ majority, survives, packages }) {
 async function preview(act) {
   const dialog = /** @type {HTMLDialogElement} */ (byId("act"));
   const close = h("button", { type: "button", click: () => dialog.close() }, "Cancel");
-  const body = h("div", { "aria-live": "polite" }, "Loading preview …");
+  const body = h("div", { class: "content", "aria-live": "polite" }, "Loading preview …");
   const choices = h("p", { class: "acts" }, close);
-  fill(dialog, h("h2", { id: "act-title" }, act.title), body, choices);
+  // The title has the focus, so that no key confirms by accident, and a long preview opens at its beginning.
+  fill(dialog, h("h2", { id: "act-title", tabindex: "-1", autofocus: true }, act.title), body, choices);
   dialog.showModal();
+  const confirm = () => {
+    const steps = h("ol", { class: "steps" });
+    fill(body, steps);
+    close.textContent = "Close";
+    fill(choices, close);
+    close.focus();
+    perform(act, steps);
+  };
   try {
     /** @type {Forecast | null} */
     const forecast = act.plan ? await get(`v1/plan?${act.plan}`) : null;
-    const moves = forecast?.packages.some((one) => one.to);
-    fill(body, act.note && h("p", {}, act.note), forecast && outcome(forecast), moves && (await lastDowntime(act)));
-    const click = () => perform(act, forecast, body, choices, dialog);
-    const go = h("button", { type: "button", class: "go", click }, act.verb);
-    choices.prepend(go);
-    go.focus();
+    const downtime = forecast?.packages.some((one) => one.to) && (await lastDowntime(act));
+    fill(body, act.note && h("p", {}, act.note), forecast && renderForecast(forecast), downtime);
+    choices.prepend(h("button", { type: "button", class: "go", click: confirm }, act.verb));
   } catch (error) {
-    fill(body, refusal(error, "Not possible now"));
+    const message = error instanceof Error ? error.message : String(error);
+    fill(body, h("p", { class: "alarm" }, h("b", {}, "Not possible now: "), prose(message)));
     close.textContent = "Close";
   }
 }
@@ -209,73 +218,4 @@ async function lastDowntime({ view }) {
   return moved?.away === undefined
     ? null
     : h("p", {}, h("small", {}, `The last switchover caused ${duration(moved.away)} of downtime.`));
-}
-
-/**
- * @param {unknown} error
- * @param {string} words
- */
-function refusal(error, words) {
-  const message = error instanceof Error ? error.message : String(error);
-  return h("p", { class: "alarm" }, h("b", {}, `${words}: `), prose(message));
-}
-
-/**
- * Performs an action, and shows each state of the package with the elapsed time.
- * @param {Act} act
- * @param {Forecast | null} forecast
- * @param {HTMLElement} body
- * @param {HTMLElement} choices
- * @param {HTMLDialogElement} dialog
- */
-async function perform(act, forecast, body, choices, dialog) {
-  const began = performance.now();
-  const steps = h("ol", { class: "steps" });
-  const close = h("button", { type: "button", click: () => dialog.close() }, "Close");
-  fill(body, steps);
-  fill(choices, close);
-  const step = (/** @type {string} */ words, kind = "") =>
-    steps.append(h("li", { class: kind }, h("small", {}, duration(performance.now() - began)), " ", prose(words)));
-  step("requested");
-  let isAccepted = false;
-  try {
-    const { index } = await send(act.path, act.body, act.method);
-    isAccepted = true;
-    const result = await act.finish(index, step, forecast);
-    if (result) step(`done: ${result}`, "done");
-    else step("Still in progress. The operation continues in the background.");
-  } catch (error) {
-    const unsure = error instanceof Refusal && !isAccepted ? "Request refused" : "Could not confirm success";
-    steps.append(h("li", {}, refusal(error, unsure)));
-  }
-  close.focus();
-}
-
-/**
- * Follows a package until it is in the wanted state.
- * @param {string} name
- * @param {(view: PackageView) => boolean} done
- * @param {boolean} [starts] Whether to give up once the package has failed on every eligible node.
- * @returns {Finish}
- */
-export function until(name, done, starts = false) {
-  return async (index, step) => {
-    const deadline = performance.now() + PATIENCE_MS;
-    let [said, after] = ["", index - 1];
-    while (performance.now() < deadline) {
-      ({ applied: after } = await poll(`v1/changes?after=${after}&within_ms=1000`));
-      /** @type {PackageView} */
-      const view = await poll(packagePath(name, "/view"));
-      const words = `${name} is ${plain(view.state)}${view.owner ? ` on ${view.owner}` : ""}`;
-      if (done(view)) return words;
-      if (view.state === "held") throw new Error(`${name} is held: ${view.reason}`);
-      const tried = view.nodes.filter((node) => node.permitted || node.failures);
-      if (starts && tried.length > 0 && tried.every((node) => node.failures)) {
-        throw new Error(`${name} has failed on every eligible node and will be retried: ${view.reason}`);
-      }
-      if (words !== said) step(words);
-      said = words;
-    }
-    return null;
-  };
 }

@@ -1,17 +1,17 @@
 // Client for the agent's API. An error response is thrown as a `Refusal` with the agent's message.
 
-/** @typedef {{name: string, address: string, voter: boolean, witness?: boolean, session: number | null, owns: string[], silent: boolean, leaving: boolean, ending: boolean, drained?: object}} ClusterNode */
-/** @typedef {{name: string, profile: string, leader: string | null, survives: number, warnings: string[], nodes: ClusterNode[]}} Cluster */
-/** @typedef {{name: string, state: string, missed: boolean, owner: string | null, token: number | null, since: number | null, reason: string, nodes: string[], out: Record<string, string>, unready?: Record<string, string>, after?: string[], with?: string[], apart_from?: string[]}} PackageSummary */
-/** @typedef {{kind: string, severity: string, subject: {packages: string[], nodes: string[]}, cause: string, remedy?: string}} Finding */
-/** @typedef {{node: string, stale: boolean, headline: {health: string, sentence: string}, cluster: Cluster | null, packages: PackageSummary[], findings?: Finding[]}} Overview */
-/** @typedef {{resource: {name: string, kind: string, on?: string, image?: string, unit?: string, script?: string, agent?: string, command?: string[]}, state: string, detail: string, guarantee: string}} ResourceView */
-/** @typedef {{name: string, eligible: boolean, permitted: boolean, why: string, since: number | null, failures?: number, resources?: {name: string, state: string, detail: string}[]}} NodeView */
-/** @typedef {{name: string, revision: number, desired: string, state: string, owner: string | null, token: number | null, since: number | null, reason: string, unreached?: boolean, resources: ResourceView[], nodes: NodeView[]}} PackageView */
-/** @typedef {{what: string, resource?: string, node?: string, began: number, took: number, why?: string}} Phase */
-/** @typedef {{id: number, package: string, kind: string, from?: string, to?: string, since: number, until?: number, away?: number, away_is_lower_bound?: boolean, outcome: string, why: string, reason: string, by: string, phases: Phase[], left_out?: number}} Incident */
-/** @typedef {{majority: boolean, survives: number, packages: {package: string, from: string | null, to: string | null, why: string}[]}} Forecast */
-/** @typedef {{who: string, role: "viewer" | "operator" | "admin", packages?: string[], no_packages?: boolean}} Asker */
+// The type check generates "pkgctl-api" from openapi.json.
+/** @typedef {import("pkgctl-api").Node} ClusterNode */
+/** @typedef {import("pkgctl-api").Overview} Overview */
+/** @typedef {Overview["packages"][number]} PackageSummary */
+/** @typedef {import("pkgctl-api").Findings[number]} Finding */
+/** @typedef {import("pkgctl-api").Package} PackageView */
+/** @typedef {PackageView["resources"][number]} ResourceView */
+/** @typedef {PackageView["nodes"][number]} NodeView */
+/** @typedef {import("pkgctl-api").Incident} Incident */
+/** @typedef {Incident["phases"][number]} Phase */
+/** @typedef {import("pkgctl-api").Forecast} Forecast */
+/** @typedef {import("pkgctl-api").Asker} Asker */
 
 /** How long a long poll waits for a change. */
 const QUIET_MS = 4_000;
@@ -56,10 +56,12 @@ export class Refusal extends Error {
   /**
    * @param {string} message
    * @param {number} status
+   * @param {string} [code] The API's error code.
    */
-  constructor(message, status) {
+  constructor(message, status, code) {
     super(message);
     this.status = status;
+    this.code = code;
   }
 }
 
@@ -78,13 +80,15 @@ async function request(path, how = {}, within = QUIET_MS) {
   if (date && Math.abs(date - now()) > 2_000) clockAhead = date - Date.now();
   if (answer.ok || answer.status === 304) return answer;
   const text = await answer.text();
-  let said = text;
+  /** @type {Partial<import("pkgctl-api").Failure>} */
+  let failure = {};
   try {
-    said = JSON.parse(text).message ?? text;
+    failure = JSON.parse(text) ?? {};
   } catch {
     // Not JSON, for example a proxy's error page.
   }
-  throw new Refusal(said || `the agent returned HTTP status ${answer.status}`, answer.status);
+  const message = failure.message ?? text.trim();
+  throw new Refusal(message || `the agent returned HTTP status ${answer.status}`, answer.status, failure.code);
 }
 
 /**
@@ -96,15 +100,16 @@ export async function get(path) {
 }
 
 /**
- * Like `get`, but retries network and server errors: an action can move an address or the leadership while it is followed.
- * @param {string} path
- * @returns {Promise<any>}
+ * Repeats a read after network and server errors: an action can move an address or the leadership while it is followed.
+ * @template T
+ * @param {() => Promise<T>} read
+ * @returns {Promise<T>}
  */
-export async function poll(path) {
+export async function retrying(read) {
   const deadline = performance.now() + RETRY_MS;
   for (;;) {
     try {
-      return await get(path);
+      return await read();
     } catch (error) {
       if ((error instanceof Refusal && error.status < 500) || performance.now() > deadline) throw error;
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
@@ -145,7 +150,7 @@ export function packagePath(name, rest = "") {
 /**
  * Follows the overview for as long as the page is open.
  * @param {(overview: Overview) => void} changed
- * @param {(why: string | null) => void} lost Called with the error of a failed request, and with null after a success.
+ * @param {(error: Error | null) => void} lost Called with the error of a failed request, and with null after a success.
  */
 export async function follow(changed, lost) {
   let tag = "";
@@ -160,7 +165,7 @@ export async function follow(changed, lost) {
         changed(await answer.json());
       }
     } catch (error) {
-      lost(error instanceof Refusal ? error.message : "the agent is unreachable");
+      lost(error instanceof Refusal ? error : new Error("the agent is unreachable"));
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   }

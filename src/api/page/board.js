@@ -1,7 +1,9 @@
 // The main view: cluster health, and a table with a row per package and a column per node.
 
 import { byId, fill, h } from "./dom.js";
-import { ago, byName, count, plain, prose } from "./words.js";
+import { patch } from "./patch.js";
+import { isInMaintenance, role } from "./standby.js";
+import { ago, badges, byName, count, plain, prose, stateWord } from "./words.js";
 
 /** @typedef {import("./api.js").Overview} Overview */
 /** @typedef {import("./api.js").PackageSummary} PackageSummary */
@@ -16,19 +18,41 @@ let last = null;
 
 /** @param {Overview} overview */
 export function show(overview) {
-  last = overview;
-  const { cluster, headline } = overview;
-  byId("cluster").textContent = cluster?.name ?? "";
-  const trouble = headline.health === "well" ? "" : "! ";
-  document.title = `${trouble}${cluster?.name ?? "pkgctl"}: ${headline.sentence}`;
+  byId("cluster").textContent = overview.cluster?.name ?? "";
+  showBoard(overview);
+  showHeadline(overview.headline.health, overview.headline.sentence, overview.headline.sentence);
+}
+
+/**
+ * Shows that there is no current status. What the page has is drawn as the last known state.
+ * @param {string} title For the browser's tab.
+ * @param {string} sentence
+ */
+export function showLost(title, sentence) {
+  if (last && !last.stale) showBoard({ ...last, stale: true });
+  showHeadline("down", title, sentence);
+}
+
+/**
+ * @param {Overview["headline"]["health"]} health
+ * @param {string} title
+ * @param {string} sentence
+ */
+function showHeadline(health, title, sentence) {
+  document.title = `${health === "well" ? "" : "! "}${last?.cluster?.name ?? "pkgctl"}: ${title}`;
   const line = byId("headline");
-  line.className = `headline ${headline.health}`;
+  line.className = `headline ${health}`;
   // Assigning the same text would make a screen reader announce it again.
-  if (line.textContent !== headline.sentence) line.textContent = headline.sentence;
+  patch(line, prose(sentence));
+}
+
+/** @param {Overview} overview */
+function showBoard(overview) {
+  last = overview;
   const nodes = sortedNodes(overview);
-  fill(
+  patch(
     byId("nodes"),
-    nodes.map((node) => h("li", {}, nodeLink(node, cluster?.leader === node.name))),
+    nodes.map((node) => h("li", { "data-key": node.name }, nodeLink(node, overview.cluster?.leader === node.name))),
   );
   table(nodes, overview.packages);
 }
@@ -57,10 +81,15 @@ function nodeLink(node, leads) {
   const state = nodeState(node);
   const owns = node.owns.length > 0 ? count(node.owns.length, "package") : "no packages";
   const has = node.witness ? "witness" : owns;
-  const words = [state, node.drained && "drained", has, leads && "leader"].filter(Boolean).join(", ");
+  const maintenance = isInMaintenance(last, node.name) && "maintenance";
+  const isKnown = !last?.stale || state !== "up";
+  const facts = [isKnown ? state : "was up", node.drained && "drained", maintenance, has, isKnown && leads && "leader"];
+  const words = facts.filter(Boolean).join(", ");
+  const isExcluded = state === "up" && (node.drained || maintenance);
+  const style = isKnown ? (isExcluded ? "excluded" : state) : "unknown";
   return h(
     "a",
-    { class: `node ${state}`, href: `#node/${node.name}`, title: words },
+    { class: `node ${style}`, href: `#node/${node.name}`, title: words },
     h("b", {}, node.name),
     h("small", {}, words),
   );
@@ -106,10 +135,8 @@ function table(nodes, packages) {
     fill(place, h("table", {}, h("thead", {}, first), h("tbody", {})));
     place.classList.toggle("many", nodes.length > 6);
   } else {
-    // Replace only the cells whose text changed, to preserve the keyboard focus.
     for (const [at, cell] of place.querySelectorAll("th.on").entries()) {
-      const link = links[at];
-      if (link && cell.textContent !== link.textContent) fill(cell, link);
+      patch(cell, links[at]);
     }
   }
   const wanted = filtered(packages).sort((a, b) => urgency(b) - urgency(a) || byName(a, b));
@@ -119,7 +146,7 @@ function table(nodes, packages) {
       : `${wanted.length} of ${packages.length} packages`;
   const next = new Map();
   const order = wanted.map((summary) => {
-    const said = `${last?.stale} ${nodes.map(nodeState)} ${JSON.stringify(summary)}`;
+    const said = `${last?.stale} ${JSON.stringify(summary)}`;
     const known = rows.get(summary.name);
     const entry = known?.said === said ? known : { said, row: row(summary, nodes) };
     next.set(summary.name, entry);
@@ -139,8 +166,8 @@ function keepFocus(change) {
   const focused = document.activeElement?.getAttribute("href");
   change();
   const lost = focused && document.activeElement === document.body;
-  if (lost)
-    /** @type {HTMLElement | null} */ (document.querySelector(`#packages a[href="${CSS.escape(focused)}"]`))?.focus();
+  const link = lost && document.querySelector(`#packages a[href="${CSS.escape(focused)}"]`);
+  if (link instanceof HTMLElement) link.focus({ preventScroll: true });
 }
 
 /**
@@ -155,7 +182,14 @@ function urgency({ missed, unready = {} }) {
 function filtered(packages) {
   const words = /** @type {HTMLInputElement} */ (byId("filter")).value.toLowerCase().split(/\s+/).filter(Boolean);
   const text = (/** @type {PackageSummary} */ summary) =>
-    `${summary.name} ${plain(summary.state)} ${summary.owner ?? "nowhere"}${summary.missed ? " unavailable" : ""}`;
+    [
+      summary.name,
+      plain(summary.state),
+      stateWord(summary),
+      summary.owner ?? "nowhere",
+      summary.missed ? "unavailable" : "",
+      summary.in_maintenance ? "maintenance" : "",
+    ].join(" ");
   return packages.filter((summary) => words.every((word) => text(summary).toLowerCase().includes(word)));
 }
 
@@ -164,18 +198,16 @@ function filtered(packages) {
  * @param {ClusterNode[]} nodes
  */
 function row(summary, nodes) {
-  const { name, owner, state, missed } = summary;
+  const { name, owner, missed } = summary;
   const why = missed && summary.reason ? h("small", {}, prose(summary.reason)) : null;
   const link = h("a", { href: `#package/${name}` }, name);
-  const was = last?.stale ? "was " : "";
-  const badge = h("span", { class: `badge ${was ? "" : missed ? "missed" : state}` }, was, plain(state));
   const cells = nodes.map((node) => cell(summary, node));
   const unready = nodes.flatMap((node) => (summary.unready?.[node.name] ? node.name : [])).join(", ");
   return h(
     "tr",
     { class: missed && "missed" },
     h("th", { scope: "row" }, link, why),
-    h("td", {}, badge, " ", h("small", {}, ago(summary.since))),
+    h("td", {}, badges(summary, last?.stale ?? false), " ", h("small", {}, ago(summary.since))),
     h("td", { class: "owner" }, owner ?? "–", unready && h("small", { class: "unready" }, `${unready} not ready`)),
     cells,
   );
@@ -187,18 +219,9 @@ function row(summary, nodes) {
  * @param {ClusterNode} member
  */
 function cell(summary, member) {
-  const { name, owner, out, unready, nodes } = summary;
-  const node = member.name;
-  const state = nodeState(member);
-  let [mark, words] = ["", ""];
-  if (node === owner && last?.stale) [mark, words] = ["unknown", `${node} was the last known owner of ${name}`];
-  else if (node === owner) [mark, words] = [summary.missed ? "owns missed" : "owns", `${plain(summary.state)} here`];
-  else if (!nodes.includes(node)) return h("td", { class: "on" });
-  else if (out[node]) [mark, words] = ["out", `${node} cannot run ${name}: ${out[node]}`];
-  else if (state !== "up") [mark, words] = ["out", `${node} cannot run ${name}: it is ${state}`];
-  else if (last?.stale) [mark, words] = ["out", `${node} cannot take over ${name} without quorum`];
-  else if (unready?.[node]) [mark, words] = ["unready", `${node} is not ready for ${name}: ${unready[node]}`];
-  else [mark, words] = ["ready", `${node} can run ${name}`];
+  if (member.name !== summary.owner && !summary.nodes.includes(member.name)) return h("td", { class: "on" });
+  const { mark, why } = role(summary, member.name, last?.stale ?? false);
+  const words = `${member.name} ${why}`;
   return h("td", { class: `on ${mark}`, title: words }, h("span", {}, words));
 }
 

@@ -15,12 +15,10 @@ const DURATION = /^(every|failback_after|monitor|start|stop|time|restart_window|
 export async function definition({ name }) {
   try {
     // A stale read also works without quorum.
+    /** @type {import("pkgctl-api").PackageDetail} */
     const detail = await get(packagePath(name, "?stale=true"));
     const { resources, ...settings } = detail.definition;
-    const blocks = resources.map((/** @type {{name: string}} */ { name, ...rest }) => [
-      `\nresource ${name}`,
-      ...lines(rest, "  "),
-    ]);
+    const blocks = resources.map(({ name, ...rest }) => [`\nresource ${name}`, ...lines(rest, "  ")]);
     return h(
       "details",
       { class: "definition", "data-key": "definition" },

@@ -1,7 +1,7 @@
 // A package's dependencies in both directions, each with the other package's state.
 
 import { h, section } from "./dom.js";
-import { byName, plain } from "./words.js";
+import { byName, stateWord } from "./words.js";
 
 /** @typedef {import("./api.js").PackageSummary} PackageSummary */
 
@@ -28,6 +28,6 @@ export function dependencies(name, packages) {
 
 /** @param {PackageSummary} summary */
 function link({ name, state, owner, missed }) {
-  const where = h("small", { class: missed && "alarm" }, plain(state), owner && ` on ${owner}`);
+  const where = h("small", { class: missed && "alarm" }, stateWord({ state, missed }), owner && ` on ${owner}`);
   return h("li", {}, h("a", { href: `#package/${name}` }, name), " ", where);
 }

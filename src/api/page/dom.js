@@ -3,7 +3,7 @@
 /** @typedef {Node | string | number | null | undefined | false} Child */
 
 /**
- * Creates an element. Function properties become event listeners; `false`, null and undefined are omitted.
+ * Creates an element. Function properties become event handlers; `false`, null and undefined are omitted.
  * @param {string} tag
  * @param {Record<string, unknown>} [properties]
  * @param {...(Child | Child[])} children
@@ -13,7 +13,7 @@ export function h(tag, properties = {}, ...children) {
   const element = document.createElement(tag);
   for (const [name, value] of Object.entries(properties)) {
     if (typeof value === "function") {
-      element.addEventListener(name, /** @type {EventListener} */ (value));
+      Reflect.set(element, `on${name}`, value);
     } else if (value !== false && value !== null && value !== undefined) {
       element.setAttribute(name, value === true ? "" : String(value));
     }
@@ -26,7 +26,7 @@ export function h(tag, properties = {}, ...children) {
  * @param {Child[]} children
  * @returns {(Node | string)[]}
  */
-function nodes(children) {
+export function nodes(children) {
   const present = children.filter((child) => child !== null && child !== undefined && child !== false);
   return present.map((child) => (child instanceof Node ? child : String(child)));
 }
@@ -57,20 +57,5 @@ export function byId(id) {
  * @param {...(Child | Child[])} children
  */
 export function section(heading, ...children) {
-  return h("section", {}, h("h3", {}, heading), ...children);
-}
-
-/**
- * Runs `render`, which replaces the content of `place`. Restores the keyboard focus, and reopens each `details` element
- * that was open, identified by its `data-key`.
- * @param {HTMLElement} place
- * @param {() => void} render
- */
-export function keepState(place, render) {
-  const focusable = () => /** @type {HTMLElement[]} */ ([...place.querySelectorAll("h2, a, button, summary, pre")]);
-  const focused = focusable().indexOf(/** @type {HTMLElement} */ (document.activeElement));
-  const open = new Set([...place.querySelectorAll("details")].filter((one) => one.open).map((one) => one.dataset.key));
-  render();
-  for (const one of place.querySelectorAll("details")) one.open = open.has(one.dataset.key);
-  focusable()[focused]?.focus({ preventScroll: true });
+  return h("section", { "data-key": heading }, h("h3", {}, heading), ...children);
 }

@@ -1,6 +1,7 @@
 // The agent's findings, one line each. A line expands to the full cause and its remedy.
 
-import { byId, fill, h, keepState } from "./dom.js";
+import { byId, h } from "./dom.js";
+import { patch } from "./patch.js";
 import { prose } from "./words.js";
 
 /** @typedef {import("./api.js").Finding} Finding */
@@ -9,15 +10,9 @@ import { prose } from "./words.js";
 /** How many findings are visible without expanding the rest. */
 const FIRST = 3;
 
-/** The rendered findings as JSON. Rendering them again would clear a selection that the user is about to copy. */
-let rendered = "";
-
 /** @param {Overview} overview */
 export function showFindings(overview) {
   const findings = listed(overview);
-  const json = JSON.stringify(findings);
-  if (json === rendered) return;
-  rendered = json;
   const items = findings.map(item);
   // An expander for a single finding would save no space.
   const rest = items.length > FIRST + 1 ? items.splice(FIRST) : [];
@@ -26,7 +21,7 @@ export function showFindings(overview) {
     h("details", { class: "more", "data-key": "more" }, h("summary", {}, `${rest.length} more`), h("ul", {}, rest));
   const place = byId("findings");
   place.hidden = findings.length === 0;
-  keepState(place, () => fill(place, h("ul", {}, items), more));
+  patch(place, h("ul", {}, items), more);
 }
 
 /**
@@ -56,10 +51,10 @@ function item({ kind, severity, subject, cause, remedy }) {
   ];
   const details = h(
     "details",
-    { "data-key": `${kind} ${subject.packages} ${subject.nodes}` },
+    {},
     h("summary", {}, h("b", { class: `badge ${severity}` }, severity), " ", h("span", {}, prose(cause))),
     remedy && h("p", {}, prose(remedy)),
     links.length > 0 && h("ul", { class: "names" }, links),
   );
-  return h("li", { class: "finding" }, details);
+  return h("li", { class: "finding", "data-key": `${kind} ${subject.packages} ${subject.nodes}` }, details);
 }

@@ -1,6 +1,7 @@
 // Incident history: one row per cause, which expands to the timelines of its incidents.
 
 import { get } from "./api.js";
+import { auditTrail } from "./audit.js";
 import { byCause, causeOf } from "./causes.js";
 import { fill, h } from "./dom.js";
 import { phaseBars, sharedAxis } from "./timeline.js";
@@ -12,6 +13,8 @@ import { count, duration, plain, prose, resourceLabel, when } from "./words.js";
 const DAY_MS = 24 * 60 * 60 * 1000;
 /** Maximum number of rows shown. */
 const SHOWN_MAX = 200;
+/** Maximum number of incidents fetched. One row can stand for an incident of every package. */
+const FETCHED_MAX = 5_000;
 
 /**
  * The latest incidents, the newest first.
@@ -20,7 +23,7 @@ const SHOWN_MAX = 200;
  */
 export async function incidents({ package: name, days = 7 } = {}) {
   const of = name ? `&package=${encodeURIComponent(name)}` : "";
-  return (await get(`v1/incidents?last_ms=${days * DAY_MS}${of}`)).reverse();
+  return (await get(`v1/incidents?last_ms=${days * DAY_MS}&limit=${FETCHED_MAX}${of}`)).reverse();
 }
 
 /** @type {{of: string, list: Incident[]}} */
@@ -44,32 +47,20 @@ export async function pastOf(view) {
  * @param {import("./api.js").Overview} overview
  */
 export async function showAll(panel, overview) {
-  const groups = byCause(await incidents(), overview.packages);
-  const rows = groups.slice(0, SHOWN_MAX).map((group) => h("li", {}, groupRow(group)));
-  const more = `Showing the latest ${SHOWN_MAX} of ${groups.length}; \`pkgctl history\` lists all incidents.`;
+  const all = await incidents();
+  const groups = byCause(all, overview.packages);
+  const rows = groups
+    .slice(0, SHOWN_MAX)
+    .map((group) => h("li", { "data-key": `${group[0]?.id} ${group[0]?.package}` }, groupRow(group)));
+  const more = `Showing only the latest ${rows.length}; \`pkgctl history\` lists all incidents.`;
   fill(
     panel,
     h("h2", { tabindex: "-1" }, "Incidents in the last 7 days"),
     groups.length === 0 && h("p", {}, "No incidents in the last 7 days."),
     h("ol", { class: "incidents" }, rows),
-    groups.length > SHOWN_MAX && h("p", {}, prose(more)),
-    await changes(),
+    (groups.length > SHOWN_MAX || all.length === FETCHED_MAX) && h("p", {}, prose(more)),
+    await auditTrail(),
   );
-}
-
-/** The latest changes that users have made. The listeners without authentication do not serve them. */
-async function changes() {
-  /** @type {{wall: number, by: string, what: string, why: string, package?: string, node?: string}[] | null} */
-  const events = await get(`v1/audit?last_ms=${7 * DAY_MS}`).catch(() => null);
-  if (!events) return null;
-  const items = events
-    .reverse()
-    .slice(0, SHOWN_MAX)
-    .map(({ wall, by, what, why, package: name, node }) =>
-      h("li", {}, when(wall), " ", h("strong", {}, by), prose(`: ${what} ${name ?? node ?? ""} (${why})`)),
-    );
-  const content = items.length > 0 ? h("ol", { class: "incidents changes" }, items) : h("p", {}, "No changes.");
-  return h("section", {}, h("h3", {}, "Changes in the last 7 days"), content);
 }
 
 /**
@@ -77,7 +68,7 @@ async function changes() {
  * @param {Incident[]} all
  */
 export function list(all) {
-  const rows = all.map((one) => h("li", {}, incidentRow(one, one.kind, causeLine(one))));
+  const rows = all.map((one) => h("li", { "data-key": one.id }, incidentRow(one, one.kind, causeLine(one))));
   return h("ol", { class: "incidents" }, rows);
 }
 
@@ -97,7 +88,9 @@ function groupRow(group) {
   const longest = downtimes.length > 0 ? `downtime ${bound} ${duration(Math.max(...downtimes))}` : plain(lead.outcome);
   const isRequested = lead.kind === "start" || lead.kind === "stop";
   const track = sharedAxis(group);
-  const rows = group.toSorted(slowestFirst).map((one) => h("li", {}, incidentRow(one, one.package, track(one))));
+  const rows = group
+    .toSorted(slowestFirst)
+    .map((one) => h("li", { "data-key": `${one.id} ${one.package}` }, incidentRow(one, one.package, track(one))));
   return h(
     "details",
     { class: "group", "data-key": `group ${first.id} ${first.package}` },

@@ -2,7 +2,7 @@
 
 import { packagePath, text } from "./api.js";
 import { nodeState } from "./board.js";
-import { fill, h } from "./dom.js";
+import { h } from "./dom.js";
 import { prose } from "./words.js";
 
 /** @typedef {import("./api.js").PackageView} PackageView */
@@ -14,35 +14,49 @@ const TAIL = 4096;
 let chosen = { name: "", node: "" };
 
 /**
- * Shows the log of the owner or, without one, of the node where the package failed last.
+ * Shows the log of the owner or, without one, of the node where the package failed or ran last.
  * @param {PackageView} view
  * @param {import("./api.js").Overview} overview
+ * @param {import("./api.js").Incident[]} past The newest first.
  */
-export async function log(view, overview) {
+export async function log(view, overview, past) {
   // A request for the log of a lost node would hold up the panel until it times out.
   const lost = overview.cluster?.nodes.filter((node) => ["down", "unresponsive"].includes(nodeState(node))) ?? [];
   const nodes = view.nodes.map((node) => node.name).filter((name) => !lost.some((node) => node.name === name));
   const failed = view.nodes.filter((node) => node.failures).sort((a, b) => (b.since ?? 0) - (a.since ?? 0));
-  const wanted = [chosen.name === view.name && chosen.node, view.owner, ...failed.map((node) => node.name), nodes[0]];
-  const first = wanted.find((node) => node && nodes.includes(node));
-  const heading = h("h3", {}, "Log");
-  const output = h("div", {}, h("p", {}, "None of the package's nodes is up."));
-  const load = async (/** @type {string} */ node) => {
-    fill(output, await tail(view.name, node));
-    fill(heading, `Log on ${node}`);
-    for (const button of buttons) button.setAttribute("aria-pressed", String(button.textContent === node));
-    const lines = output.querySelector("pre");
-    lines?.scrollTo(0, lines.scrollHeight);
-  };
+  const lastOwner = past.map((incident) => incident.to ?? incident.from).find(Boolean);
+  const wanted = [
+    chosen.name === view.name && chosen.node,
+    view.owner,
+    view.state === "halted" && lastOwner,
+    ...failed.map((node) => node.name),
+    lastOwner,
+    nodes[0],
+  ];
+  const shown = wanted.find((node) => node && nodes.includes(node));
   const buttons = nodes.map((node) => {
     const click = () => {
       chosen = { name: view.name, node };
-      load(node);
+      dispatchEvent(new Event("refresh"));
     };
-    return h("button", { type: "button", title: `Load the log on ${node}`, click }, node);
+    const title = `Load the log on ${node}`;
+    return h(
+      "button",
+      { type: "button", title, "data-key": node, "aria-pressed": String(node === shown), click },
+      node,
+    );
   });
-  if (first) await load(first);
-  return h("section", { class: "log" }, heading, h("p", { class: "acts" }, buttons), output);
+  return h(
+    "section",
+    { class: "log", "data-key": "log" },
+    h("h3", {}, shown ? `Log on ${shown}` : "Log"),
+    h("p", { class: "acts" }, buttons),
+    h(
+      "div",
+      { "data-key": shown },
+      shown ? await tail(view.name, shown) : h("p", {}, "None of the package's nodes is up."),
+    ),
+  );
 }
 
 /**

@@ -1,23 +1,28 @@
 // Entry point of the web UI. The URL fragment selects the detail panel, and all views update automatically.
 
 import { follow, get, Refusal, signIn } from "./api.js";
-import { listen, show } from "./board.js";
-import { byId, fill, h, keepState } from "./dom.js";
+import { listen, show, showLost } from "./board.js";
+import { byId, fill, h } from "./dom.js";
 import { showFindings } from "./findings.js";
 import { showAll } from "./history.js";
 import { showNode } from "./node.js";
 import { showPackage } from "./package.js";
+import { patch } from "./patch.js";
 import { prose, refreshTimes } from "./words.js";
 
 /** @typedef {import("./api.js").Overview} Overview */
 
 /** Refresh interval of relative times. */
 const TICK_MS = 5_000;
+/** Refresh interval of the log and the history, which change without the overview. */
+const REFRESH_MS = 2_000;
 
 /** @type {Overview | null} */
 let overview = null;
 /** @type {import("./api.js").Asker} */
-let asker = { who: "", role: "viewer" };
+let asker = { who: "", role: "viewer", now: 0 };
+/** The last log entry that the agent had applied when the history was last refreshed. */
+let applied = 0;
 /** Sequence number of the latest panel render, so that a late response does not overwrite a newer one. */
 let wanted = 0;
 /** Whether the panel is being rendered, and whether it must be rendered again afterwards. */
@@ -65,12 +70,32 @@ async function draw(opened) {
   }
   if (turn !== wanted) return;
   const old = opened ? null : place.querySelector(".log pre");
-  const fromEnd = old ? old.scrollHeight - old.scrollTop - old.clientHeight : 0;
+  const wasAtEnd = !old || old.scrollHeight - old.scrollTop - old.clientHeight < 2;
+  const hadFocus = place.contains(document.activeElement);
   if (opened) fill(place);
-  keepState(place, () => fill(place, h("a", { class: "close", href: "#packages", "aria-label": "Close" }, "×"), next));
+  patch(place, h("a", { class: "close", href: "#packages", "aria-label": "Close" }, "×"), next);
   const log = place.querySelector(".log pre");
-  if (log) log.scrollTop = log.scrollHeight - log.clientHeight - fromEnd;
-  if (opened) /** @type {HTMLElement | null} */ (place.querySelector("h2"))?.focus();
+  if (log && (wasAtEnd || log !== old)) log.scrollTop = log.scrollHeight;
+  // If the focused button is gone, the title takes the focus, and not another button.
+  if (opened || (hadFocus && !place.contains(document.activeElement))) focusPanel(opened);
+}
+
+/** @param {boolean} scrolls Whether to bring the title into view. */
+function focusPanel(scrolls) {
+  /** @type {HTMLElement | null} */ (document.querySelector("#panel h2"))?.focus({ preventScroll: !scrolls });
+}
+
+async function refresh() {
+  if (document.hidden || document.body.classList.contains("lost")) return;
+  if (location.hash === "#history") {
+    // The agent reads the history from disk, so it is fetched only after a change.
+    const progress = await get("v1/changes").catch(() => null);
+    if (!progress || progress.applied === applied) return;
+    applied = progress.applied;
+  } else if (!document.querySelector("#panel:not([hidden]) .log")) {
+    return;
+  }
+  panel(false);
 }
 
 /** @param {Overview} now */
@@ -83,18 +108,18 @@ function changed(now) {
   panel(first);
 }
 
-/** @param {string | null} why */
-function lost(why) {
+/** @param {Error | null} error */
+function lost(error) {
   const was = document.body.classList.contains("lost");
-  document.body.classList.toggle("lost", why !== null);
-  if (why === null) {
-    if (was && overview) show(overview);
-    return;
+  document.body.classList.toggle("lost", error !== null);
+  if (error === null) {
+    if (was && overview) changed(overview);
+  } else if (error instanceof Refusal && error.status < 500) {
+    showLost("No access", `This page has no access, which says nothing about the cluster's health: ${error.message}`);
+  } else {
+    const title = `No status from ${overview?.node ?? "the agent"}`;
+    showLost(title, `${title}: ${error.message}. This page may be out of date. Retrying every second.`);
   }
-  const line = byId("headline");
-  line.className = "headline down";
-  const text = `No status from ${overview?.node ?? "the agent"}: ${why}. This page may be out of date. Retrying every second.`;
-  fill(line, prose(text));
 }
 
 function close() {
@@ -108,13 +133,20 @@ document.addEventListener("click", (event) => {
 });
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape" && !document.querySelector("dialog[open]")) close();
+  // A key that is held down must not press the next button that gets the focus.
+  if (event.key === "Enter" && event.repeat) event.preventDefault();
 });
 addEventListener("hashchange", () => panel(true));
-// The button that opened the dialog may have been replaced in the meantime.
+addEventListener("refresh", () => panel(false));
 byId("act").addEventListener("close", () => {
-  if (document.activeElement === document.body)
-    /** @type {HTMLElement | null} */ (document.querySelector("#panel h2"))?.focus();
+  // The next dialog may already be open.
+  if (byId("act").hasAttribute("open")) return;
+  // This also stops following the action.
+  fill(byId("act"));
+  // The button that opened the dialog may be gone.
+  if (!byId("panel").contains(document.activeElement)) focusPanel(false);
 });
+setInterval(refresh, REFRESH_MS);
 setInterval(refreshTimes, TICK_MS);
 listen();
 

@@ -1,10 +1,11 @@
 // The node panel: state, owned packages, and a preview of the node's failure.
 
-import { outcome } from "./acts.js";
+import { renderForecast } from "./acts.js";
 import { get } from "./api.js";
 import { nodeState } from "./board.js";
 import { fill, h } from "./dom.js";
 import { nodeButtons } from "./operations.js";
+import { isInMaintenance } from "./standby.js";
 import { count, prose } from "./words.js";
 
 /** @typedef {import("./api.js").Overview} Overview */
@@ -26,14 +27,21 @@ export async function showNode(panel, name, overview, asker) {
   const has = h(
     "ul",
     { class: "names" },
-    node.owns.map((owned) => h("li", {}, h("a", { href: `#package/${owned}` }, owned))),
+    node.owns.map((owned) => h("li", { "data-key": owned }, h("a", { href: `#package/${owned}` }, owned))),
   );
   const votes = node.witness ? "witness (vote-only)" : node.voter && "voter";
   const roles = [votes, overview.cluster?.leader === name && "leader"].filter(Boolean).join(" and ");
   fill(
     panel,
     h("h2", { tabindex: "-1" }, name, " ", h("span", { class: `badge node-${state}` }, state)),
-    h("p", {}, node.address, roles && `, ${roles}`, node.drained && ", drained"),
+    h(
+      "p",
+      {},
+      node.address,
+      roles && `, ${roles}`,
+      node.drained && ", drained",
+      isInMaintenance(overview, name) && ", in maintenance",
+    ),
     await nodeButtons(node, asker),
     h(
       "section",
@@ -46,7 +54,7 @@ export async function showNode(panel, name, overview, asker) {
         "section",
         {},
         h("h3", {}, `If ${name} failed now`),
-        lost instanceof Error ? h("p", {}, prose(lost.message)) : outcome(lost),
+        lost instanceof Error ? h("p", {}, prose(lost.message)) : renderForecast(lost),
       ),
   );
 }

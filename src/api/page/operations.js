@@ -1,7 +1,7 @@
 // Buttons for routine operations: drain, maintenance and restart.
 
-import { button, may, PATIENCE_MS, until } from "./acts.js";
-import { get, packagePath, poll } from "./api.js";
+import { button, may } from "./acts.js";
+import { get, packagePath } from "./api.js";
 import { h } from "./dom.js";
 
 /** @typedef {import("./api.js").Asker} Asker */
@@ -37,20 +37,7 @@ function restartButton({ name, owner }) {
     note: `${name} stops and starts again on ${owner}. It is unavailable meanwhile, as are packages that depend on it.`,
     path: packagePath(name, "/restart"),
     body: {},
-    finish: async (index, step, forecast) => {
-      const deadline = performance.now() + PATIENCE_MS;
-      let [said, after] = ["", index - 1];
-      while (performance.now() < deadline) {
-        ({ applied: after } = await poll(`v1/changes?after=${after}&within_ms=1000`));
-        const rollout = await poll(packagePath(name, "/rollout"));
-        if (rollout.began !== index) throw new Error("the restart was superseded by another change");
-        if (rollout.failure) throw new Error(rollout.failure);
-        if (!rollout.step) return until(name, (now) => now.state === "running", true)(index, step, forecast);
-        if (rollout.step !== said) step(rollout.step);
-        said = rollout.step;
-      }
-      return null;
-    },
+    operation: { operation: "restart", package: name },
   });
 }
 
@@ -66,20 +53,13 @@ function drainButton({ name }, path) {
     plan: `drain=${name}`,
     path: `${path}/drain`,
     body: {},
-    finish: async (index, step, forecast) => {
-      for (const moving of forecast?.packages.filter((one) => one.from === name && one.to) ?? []) {
-        const hasMoved = (/** @type {PackageView} */ now) => now.owner !== name && now.state === "running";
-        const result = await until(moving.package, hasMoved, true)(index, step, forecast);
-        if (!result) return null;
-        step(result);
-      }
-      const status = await poll("v1/status");
-      /** @type {ClusterNode[]} */
-      const nodes = status.cluster.nodes;
-      const left = nodes.find((one) => one.name === name)?.owns ?? [];
-      if (left.length > 0) throw new Error(`${name} is drained, but still owns ${left.join(", ")}`);
-      const warning = status.needed_voters?.includes(name) ? ". Do not shut it down: quorum depends on its vote" : "";
-      return `${name} is drained and owns no packages${warning}`;
+    operation: { operation: "drain", node: name },
+    advise: async () => {
+      /** @type {import("pkgctl-api").Status | null} */
+      const status = await get("v1/status").catch(() => null);
+      if (!status?.needed_voters)
+        return [`Check \`pkgctl status\` before you shut down ${name}: quorum may depend on it.`];
+      return status.needed_voters.includes(name) ? [`Do not shut down ${name}: quorum depends on its vote.`] : [];
     },
   });
 }
@@ -96,7 +76,7 @@ function undrainButton({ name }, path) {
     plan: `undrain=${name}`,
     path: `${path}/undrain`,
     body: {},
-    finish: async () => `${name} is no longer drained`,
+    operation: { operation: "undrain", node: name },
   });
 }
 
@@ -108,17 +88,18 @@ function undrainButton({ name }, path) {
  * @param {string[]} affected The packages that maintenance would cover.
  */
 async function maintenanceButton(kind, name, path, affected) {
-  /** @type {{scope: {node?: string, package?: string}}[]} */
+  /** @type {import("pkgctl-api").Maintenance[]} */
   const current = await get("v1/maintenance");
   const request = { path: `${path}/maintenance`, body: {} };
-  if (current.some(({ scope }) => scope[kind] === name)) {
+  const scope = kind === "node" ? { node: name } : { package: name };
+  if (current.some((one) => JSON.stringify(one.scope) === JSON.stringify(scope))) {
     return button("End maintenance", {
       ...request,
       title: `End the maintenance of ${name}?`,
       verb: "Turn maintenance off",
       plan: `${kind === "node" ? "resume_node" : "resume"}=${name}`,
       method: "DELETE",
-      finish: async () => `the maintenance of ${name} has ended`,
+      operation: { operation: "end_maintenance", scope },
     });
   }
   const effects = [
@@ -130,6 +111,6 @@ async function maintenanceButton(kind, name, path, affected) {
     title: `Put ${name} in maintenance?`,
     verb: "Turn maintenance on",
     note: `Nothing stops now. Until you end the maintenance, ${effects.filter(Boolean).join(", and ")}.`,
-    finish: async () => `${name} is in maintenance`,
+    operation: { operation: "begin_maintenance", scope },
   });
 }

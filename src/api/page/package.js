@@ -9,7 +9,8 @@ import { fill, h, section } from "./dom.js";
 import { list, pastOf } from "./history.js";
 import { log } from "./log.js";
 import { packageButtons } from "./operations.js";
-import { ago, plain, prose, resourceLabel } from "./words.js";
+import { role } from "./standby.js";
+import { ago, badges, count, prose, resourceLabel } from "./words.js";
 
 /** @typedef {import("./api.js").PackageView} PackageView */
 /** @typedef {import("./api.js").Asker} Asker */
@@ -34,15 +35,14 @@ export async function showPackage(panel, name, overview, asker) {
   const view = await get(packagePath(name, "/view"));
   const up = overview.cluster?.nodes.filter((node) => nodeState(node) === "up").map((node) => node.name) ?? [];
   const summary = overview.packages.find((one) => one.name === name);
-  const unready = summary?.unready ?? {};
-  const was = overview.stale ? "was " : "";
-  const style = summary?.missed ? "missed" : view.state;
-  const badge = h("span", { class: `badge ${was ? "" : style}` }, was, plain(view.state));
-  const [past, more, defined, output] = await Promise.all([
-    pastOf(view),
+  // The view can be newer than the overview.
+  const missed = view.unreached || (summary?.missed && summary.state === view.state);
+  const badge = badges({ ...summary, state: view.state, missed }, overview.stale);
+  const past = await pastOf(view);
+  const [more, defined, output] = await Promise.all([
     packageButtons(view, asker),
     definition(view),
-    may(asker, name) && log(view, overview),
+    may(asker, name) && log(view, overview, past),
   ]);
   fill(
     panel,
@@ -56,7 +56,7 @@ export async function showPackage(panel, name, overview, asker) {
     ),
     buttons(view, asker, more),
     section("Resources", resources(view)),
-    section("Nodes, in order of preference", nodes(view, up, unready, asker)),
+    section("Nodes, in order of preference", summary && nodes(view, summary, up, overview.stale, asker)),
     dependencies(name, overview.packages),
     section("History", past.length > 0 ? list(past.slice(0, 5)) : h("p", {}, "No incidents in the last 30 days.")),
     defined,
@@ -68,7 +68,7 @@ export async function showPackage(panel, name, overview, asker) {
 function resources(view) {
   const row = (/** @type {import("./api.js").ResourceView} */ { resource, state, detail, guarantee }) => {
     const everywhere = resource.on === "every-node";
-    const ends = everywhere ? "runs on every node" : (GUARANTEES[guarantee] ?? "");
+    const ends = everywhere ? "runs on every node" : (GUARANTEES[guarantee ?? ""] ?? "");
     const shown = everywhere ? "" : h("span", { class: `badge ${state}` }, state);
     const label = resourceLabel(view, resource.name);
     return h("li", {}, h("b", {}, label), " ", shown, h("small", {}, ends), detail && h("p", {}, prose(detail)));
@@ -78,27 +78,25 @@ function resources(view) {
 
 /**
  * @param {PackageView} view
+ * @param {import("./api.js").PackageSummary} summary
  * @param {string[]} up The nodes that are up.
- * @param {Record<string, string>} unready The standbys that cannot start the package now, with the reason.
+ * @param {boolean} isStale
  * @param {Asker} asker
  */
-function nodes(view, up, unready, asker) {
+function nodes(view, summary, up, isStale, asker) {
   const row = (/** @type {import("./api.js").NodeView} */ node) => {
     const owns = node.name === view.owner;
-    const problem = unready[node.name];
-    let [mark, why] = [node.eligible ? "ready" : "out", node.why];
-    if (owns) [mark, why] = ["owns", `${plain(view.state)} here`];
-    else if (node.eligible && !up.includes(node.name)) [mark, why] = ["out", "not available"];
-    else if (problem) [mark, why] = ["unready", problem];
+    const { mark, why } = role(summary, node.name, isStale);
+    const failures = mark === "ready" && node.failures ? `; has failed ${count(node.failures, "time")}` : "";
     const local = (node.resources ?? []).map((said) =>
       h("small", {}, `${resourceLabel(view, said.name)} ${said.state}${said.detail && `: ${said.detail}`}`),
     );
     return h(
       "li",
-      { class: mark },
+      { class: mark, "data-key": node.name },
       h("a", { href: `#node/${node.name}` }, node.name),
       " ",
-      h("span", {}, prose(why)),
+      h("span", {}, prose(why + failures)),
       local,
       !owns && up.includes(node.name) && moveButton(view, node, asker),
     );

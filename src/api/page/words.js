@@ -25,6 +25,25 @@ export function plain(state) {
 }
 
 /**
+ * A package's state. One that runs but serves no clients is not called running.
+ * @param {{state: string, missed?: boolean}} summary
+ */
+export function stateWord({ state, missed }) {
+  return missed && state === "running" ? "not serving" : plain(state);
+}
+
+/**
+ * The badges of a package's state and its maintenance.
+ * @param {{state: string, missed?: boolean, in_maintenance?: boolean}} summary
+ * @param {boolean} isStale Whether the summary is only the last known state.
+ */
+export function badges(summary, isStale) {
+  const style = summary.missed ? "missed" : summary.state;
+  const state = h("span", { class: `badge ${isStale ? "" : style}` }, isStale && "was ", stateWord(summary));
+  return summary.in_maintenance ? [state, " ", h("span", { class: "badge maintenance" }, "maintenance")] : [state];
+}
+
+/**
  * An element with the time elapsed since `at`, which `refreshTimes` keeps current.
  * @param {number | null | undefined} at
  * @returns {HTMLElement | string}

@@ -34,6 +34,10 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/page/definition.js", SCRIPT, include_str!("../page/definition.js")),
     ("/page/dependencies.js", SCRIPT, include_str!("../page/dependencies.js")),
     ("/page/log.js", SCRIPT, include_str!("../page/log.js")),
+    ("/page/outcome.js", SCRIPT, include_str!("../page/outcome.js")),
+    ("/page/standby.js", SCRIPT, include_str!("../page/standby.js")),
+    ("/page/audit.js", SCRIPT, include_str!("../page/audit.js")),
+    ("/page/patch.js", SCRIPT, include_str!("../page/patch.js")),
     ("/page/acts.js", SCRIPT, include_str!("../page/acts.js")),
     ("/page/operations.js", SCRIPT, include_str!("../page/operations.js")),
 ];

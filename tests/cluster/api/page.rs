@@ -1,5 +1,8 @@
 //! The web UI in a real browser against real nodes: live updates, actions and access control.
 
+mod display;
+mod outcomes;
+
 use pkgctl::lab::Moment;
 use serde_json::{Value, json};
 
@@ -106,6 +109,42 @@ impl<'a> Browser<'a> {
         );
         self.bench.until(words, || self.run(&button) == true);
     }
+
+    /// Presses a button and confirms its dialog. Returns the result, and closes the dialog.
+    fn act(&self, button: &str, confirm: &str) -> String {
+        self.press(button);
+        self.press(confirm);
+        self.result()
+    }
+
+    /// Waits for the result of a confirmed action, and closes the dialog.
+    fn result(&self) -> String {
+        self.shows("#act .result", ": ");
+        let result = self.text("#act .result");
+        self.screenshot("result");
+        self.press("Close");
+        result
+    }
+
+    /// Waits until a JavaScript expression is true.
+    fn until(&self, expression: &str) {
+        self.bench.until(expression, || self.run(&format!("return {expression}")) == true);
+    }
+
+    /// Sends a command of the Chrome DevTools Protocol.
+    fn devtools(&self, command: &str, parameters: &Value) {
+        let answer = self.ask("POST", "/goog/cdp/execute", &json!({"cmd": command, "params": parameters}));
+        assert!(answer.is_object() && answer["error"].is_null(), "{command}: {answer}");
+    }
+
+    /// Saves a picture for a person to look at, if `PKGCTL_SCREENSHOTS` names a directory.
+    fn screenshot(&self, name: &str) {
+        use base64::Engine;
+        let Some(directory) = std::env::var_os("PKGCTL_SCREENSHOTS") else { return };
+        let encoded = self.ask("GET", "/screenshot", &Value::Null);
+        let picture = base64::engine::general_purpose::STANDARD.decode(encoded.as_str().unwrap()).unwrap();
+        std::fs::write(std::path::Path::new(&directory).join(format!("{name}.png")), picture).unwrap();
+    }
 }
 
 /// Runs `pkgctl ui` as root on a node, and returns its URL.
@@ -155,7 +194,7 @@ fn the_web_ui_moves_a_package_previews_a_node_loss_and_shows_a_failover() {
     browser.press("Move here");
     browser.shows("#act", "testpkg1 moves from n1 to n2");
     browser.press("Move package");
-    browser.shows("#act", "done: testpkg1 is running on n2");
+    browser.shows("#act", "Succeeded: package 'testpkg1' moved from n1 to n2");
     assert_eq!(bench.owner(), "n2");
     browser.press("Close");
 
@@ -266,7 +305,8 @@ fn a_failed_check_and_lost_quorum_are_shown_as_critical() {
     bench.ctl("n1", &["maintenance", "on", "web"]);
     std::fs::write(&broken, "").unwrap();
     browser.shows("#packages tr.missed", "cannot serve clients");
-    browser.shows("#panel h2 .missed", "running");
+    browser.shows("#panel h2 .missed", "not serving");
+    browser.shows("#packages .badge", "not serving");
     std::fs::remove_file(&broken).unwrap();
     bench.ctl("n1", &["maintenance", "off", "web"]);
     browser.shows("#headline", "is running");
@@ -363,7 +403,7 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
     let warns = |words: &str| bench.cluster()["cluster"]["warnings"].to_string().contains(words);
 
     browser.run("location.hash = '#node/n1'");
-    act("Drain", "testpkg1 moves from n1 to n2", "Drain node", "done: n1 is drained and owns no packages");
+    act("Drain", "testpkg1 moves from n1 to n2", "Drain node", "Succeeded: n1 is drained and owns no packages");
     assert!(bench.owner() == "n2" && warns("n1 was drained"));
     browser.run("location.hash = '#package/testpkg1'");
     browser.press("Move here");
@@ -371,15 +411,15 @@ fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
     assert_eq!(browser.text("#act .acts"), "Close");
     browser.press("Close");
     browser.run("location.hash = '#node/n1'");
-    act("Undrain", "No packages are affected", "Undrain node", "done: n1 is no longer drained");
+    act("Undrain", "No packages are affected", "Undrain node", "Succeeded: n1 accepts packages again");
     assert!(!warns("was drained"));
 
     for (panel, name, warning) in [("node", "n2", "n2 is in"), ("package", "testpkg1", "'testpkg1' is in")] {
         browser.run(&format!("location.hash = '#{panel}/{name}'"));
         browser.shows("#panel h2", name);
-        act("Start maintenance", "testpkg1 will not be started, stopped", "Turn maintenance on", "done:");
+        act("Start maintenance", "testpkg1 will not be started, stopped", "Turn maintenance on", "Succeeded:");
         assert!(warns(&format!("{warning} maintenance")));
-        act("End maintenance", "No packages are affected", "Turn maintenance off", "done:");
+        act("End maintenance", "No packages are affected", "Turn maintenance off", "Succeeded:");
         assert!(!warns("is in maintenance"));
     }
 }
@@ -396,14 +436,14 @@ fn a_restart_is_previewed_and_carried_out_in_a_browser() {
     browser.press("Restart");
     browser.shows("#act", "testpkg1 stops and starts again on n1");
     assert_eq!(bench.program_pid(), before, "a preview changes nothing");
-    // The first request for each kind of progress fails.
+    // The first request for the outcome fails.
     browser.run(
-        "const real = fetch; window.failing = ['v1/changes', '/rollout']; window.fetch = (path, how) => { \
+        "const real = fetch; window.failing = ['v1/outcome']; window.fetch = (path, how) => { \
          const at = failing.findIndex((part) => path.includes(part)); if (at < 0) return real(path, how); \
          failing.splice(at, 1); return Promise.reject(new TypeError('Failed to fetch')); }",
     );
     browser.press("Restart package");
-    browser.shows("#act", "done: testpkg1 is running on n1");
+    browser.shows("#act", "Succeeded: package 'testpkg1' runs on n1");
     assert_ne!(bench.program_pid(), before);
     assert_eq!(browser.run("return failing"), json!([]));
 }
