@@ -18,6 +18,7 @@ mod connections;
 mod diagnostics;
 mod erase;
 mod event_log;
+mod file_limit;
 mod history;
 mod links;
 mod local_api;
@@ -195,6 +196,7 @@ fn prepare(options: &Options) -> Result<Start> {
         );
     };
     own_directories(&places)?;
+    file_limit::raise();
     let is_restart = places.last_valid_config().exists();
     loaded.remember(&places);
     Ok(Start {

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::admitted::{not_admitted, still_admitted};
-use super::http::{self, Caller};
+use super::http::{self, Caller, Slot, Slots};
 use super::identity::credentials::CertificateFacts;
 use super::identity::{Bearer, ClientName, Subject};
 use super::introduction::{self, Tokens};
@@ -39,7 +39,11 @@ pub use crate::net::compat::in_listener::*;
 use crate::raft::peers::PeerService;
 
 /// Concurrent connections across all services.
-pub const CONNECTIONS_MAX: usize = 1024;
+pub const CONNECTIONS_MAX: usize = 2048;
+/// Concurrent connections to the API. The rest remain for members and handshakes, whatever the API's clients do.
+const API_CONNECTIONS_MAX: usize = 1024;
+/// Concurrent connections to the API with one user's or node's certificate.
+const API_CONNECTIONS_PER_CALLER: usize = 512;
 /// From the connection to the end of its TLS handshake.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Concurrent handshakes per source address.
@@ -159,10 +163,11 @@ impl Listener {
         services: PortServices<P, J>,
         user_check: UserCheck,
     ) {
-        let handshakes = SourceLimit::new(HANDSHAKES_PER_SOURCE);
+        let handshakes = Slots::new(usize::MAX, HANDSHAKES_PER_SOURCE);
         let refusals = Refusals::default();
         let removed = Refusals::default();
-        let port = Port { tls, services, user_check, handshakes, refusals, removed, joins: JoinSlots::default() };
+        let api = Slots::new(API_CONNECTIONS_MAX, API_CONNECTIONS_PER_CALLER);
+        let port = Port { tls, services, user_check, handshakes, refusals, removed, joins: JoinSlots::default(), api };
         let mut summary = interval(TELL_EVERY);
         summary.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut removed_summary = interval(TELL_REMOVED_EVERY);
@@ -172,7 +177,7 @@ impl Listener {
             tokio::select! {
                 accepted = self.connections.accept() => match accepted {
                     Ok((stream, there)) => {
-                        let Some(handshake_permit) = port.handshakes.try_acquire(there.ip()) else {
+                        let Some(handshake_permit) = port.handshakes.take_after_grace(there.ip().to_string()) else {
                             port.refusals.add(there, "connection dropped, too many handshakes in progress");
                             continue;
                         };
@@ -200,12 +205,14 @@ struct Port<P, J> {
     tls: ServerTls,
     services: PortServices<P, J>,
     user_check: UserCheck,
-    /// Handshakes in progress, by address.
-    handshakes: SourceLimit,
+    /// Handshakes in progress, by address. One that stalls gives way, or it would lock out the other clients at its address.
+    handshakes: Slots,
     refusals: Refusals,
     /// Refusals of removed nodes, which keep reconnecting until they act on the notification.
     removed: Refusals,
     joins: JoinSlots,
+    /// Members share the accept queue, so a new client displaces another without waiting for its grace to end.
+    api: Slots,
 }
 
 /// Limits concurrent joins and introductions, in total and per address. Clones share the limits.
@@ -245,17 +252,25 @@ impl<P, J> Clone for Port<P, J> {
             refusals: self.refusals.clone(),
             removed: self.removed.clone(),
             joins: self.joins.clone(),
+            api: self.api.clone(),
         }
     }
 }
 
 impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
-    async fn serve_connection(self, stream: TcpStream, there: SocketAddr, handshake_permit: SourcePermit) {
+    async fn serve_connection(self, stream: TcpStream, there: SocketAddr, handshake_permit: Slot) {
         let here = match (sockets::tune(&stream), stream.local_addr()) {
             (Ok(()), Ok(here)) => here,
             (Err(e), _) | (_, Err(e)) => return tracing::debug!(%there, "connection closed immediately: {e}"),
         };
-        let accepted = timeout(HANDSHAKE_TIME_MAX, self.tls.accept(stream)).await;
+        let accepted = tokio::select! {
+            biased;
+            () = handshake_permit.displaced() => {
+                return self.refusals.add(there, "a slow handshake was dropped, too many are in progress");
+            }
+            accepted = timeout(HANDSHAKE_TIME_MAX, self.tls.accept(stream)) => accepted,
+        };
+        handshake_permit.keep();
         match accepted {
             Ok(Ok(Accepted { service, bearer, stream })) => {
                 self.dispatch(service, bearer, stream, here, (there, handshake_permit)).await
@@ -281,7 +296,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         bearer: Option<Bearer>,
         stream: ServerStream,
         here: SocketAddr,
-        (there, handshake_permit): (SocketAddr, SourcePermit),
+        (there, handshake_permit): (SocketAddr, Slot),
     ) {
         let subject = bearer.map(|bearer| bearer.subject);
         // An authenticated client releases its handshake permit now. Any other keeps it until it gets a join slot.
@@ -300,7 +315,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
             (Service::Peer, Some(subject)) => self.peer(stream, subject, there).await,
             (Service::Http, Some(subject)) if (self.services.admits)(&subject) == Standing::Known => {
                 let router = still_admitted(self.services.router, self.services.admits, subject.clone());
-                http::serve_stream(router, stream, Caller::Remote(subject)).await;
+                http::serve_in(&self.api, router, stream, Caller::Remote(subject)).await;
             }
             (Service::Http, Some(subject)) => {
                 self.refusals.add(
@@ -312,8 +327,8 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
                     async move || not_admitted(&subject)
                 });
                 // An authenticated client may learn why it is refused, but must not keep the connection.
-                let _ =
-                    timeout(HANDSHAKE_TIME_MAX, http::serve_stream(refusing, stream, Caller::Remote(subject))).await;
+                let refused = http::serve_in(&self.api, refusing, stream, Caller::Remote(subject));
+                let _ = timeout(HANDSHAKE_TIME_MAX, refused).await;
             }
             // Unreachable: `ServerTls::accept` requires a certificate for these services.
             (Service::Peer | Service::Http, None) => {}
@@ -351,7 +366,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
         self,
         mut stream: ServerStream,
         here: SocketAddr,
-        (there, handshake_permit): (SocketAddr, Option<SourcePermit>),
+        (there, handshake_permit): (SocketAddr, Option<Slot>),
     ) {
         let Some(slot) = self.joins.take(there.ip()) else {
             self.refusals.add(there, "a join was deferred: too many are in progress");
@@ -375,7 +390,7 @@ impl<P: PeerService, J: JoinService + Tokens> Port<P, J> {
     }
 
     /// Serves a request for a join token with the shared secret, under the same limits as a join.
-    async fn introduce(self, mut stream: ServerStream, (there, handshake_permit): (SocketAddr, Option<SourcePermit>)) {
+    async fn introduce(self, mut stream: ServerStream, (there, handshake_permit): (SocketAddr, Option<Slot>)) {
         // Without a secret there is nothing to guess. The first message is refused, so no slot is needed.
         let has_secret = matches!(self.services.join.secret(), Ok(Some(_)));
         let slot = if has_secret { self.joins.take(there.ip()) } else { None };

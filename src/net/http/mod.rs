@@ -2,6 +2,7 @@
 //!
 //! - `client`: JSON requests and streamed responses.
 //! - `server`: serves a router on a stream or Unix socket, and identifies the caller.
+//! - `slots`: which connection a full listener closes. `activity`: what each connection is doing.
 //! - `plain`: the optional unauthenticated listeners.
 //! - `outbound`: the client for servers outside the cluster. `webhook`: posts notifications with it.
 //! - `unix`: the permissions of the agent's socket, and replacement of a stale one.
@@ -13,6 +14,7 @@ use std::net::SocketAddr;
 use super::identity::Subject;
 pub use crate::net::compat::in_http::*;
 
+mod activity;
 mod client;
 mod login;
 #[cfg(test)]
@@ -21,6 +23,7 @@ pub(super) mod outbound;
 mod plain;
 mod restart_marker;
 mod server;
+mod slots;
 mod unix;
 pub mod webhook;
 
@@ -30,7 +33,9 @@ pub(crate) use login::Login;
 pub use plain::serve_plain;
 pub(crate) use plain::{bind_with_retry, serve_plain_on};
 pub(crate) use restart_marker::RestartMarker;
+pub(super) use server::serve_in;
 pub use server::{serve_stream, serve_unix};
+pub(super) use slots::{Slot, Slots};
 pub use unix::{ApiSocket, GROUP, SocketError};
 
 /// The caller's identity, attached to every request as an extension.

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Caller, serve_stream};
+use super::Caller;
+use super::server::serve_connection;
+use super::slots::Slots;
 use crate::net::sockets;
-use crate::net::source_limit::{SourceLimit, SourcePermit};
 
 const CONNECTIONS_MAX: usize = 512;
 /// Concurrent connections per source address.
@@ -32,14 +33,16 @@ pub async fn serve_plain(address: SocketAddr, router: axum::Router) {
 /// [`serve_plain`] on a bound socket.
 pub(crate) async fn serve_plain_on(listener: TcpListener, router: axum::Router) {
     let mut open = JoinSet::new();
-    let sources = SourceLimit::new(PER_SOURCE_MAX);
+    let slots = Slots::new(CONNECTIONS_MAX, PER_SOURCE_MAX);
     loop {
         tokio::select! {
-            accepted = listener.accept(), if open.len() < CONNECTIONS_MAX => match accepted {
+            accepted = slots.room().then(|()| listener.accept()) => match accepted {
                 Ok((stream, from)) => {
-                    // Close the connection if its source is at the limit.
-                    let Some(permit) = sources.try_acquire(from.ip()) else { continue };
-                    open.spawn(serve(stream, from, router.clone(), permit).boxed());
+                    if sockets::tune(&stream).is_ok()
+                        && let Some(slot) = slots.take(from.ip().to_string())
+                    {
+                        open.spawn(serve_connection(slot, router.clone(), stream, Caller::Plain { from }, None).boxed());
+                    }
                 }
                 Err(e) => {
                     tracing::warn!("cannot accept a plain HTTP connection: {e}; retrying");
@@ -70,12 +73,5 @@ pub(crate) async fn bind_with_retry(address: SocketAddr, report: impl FnOnce(io:
                 sleep(BIND_PAUSE).await;
             }
         }
-    }
-}
-
-async fn serve(stream: TcpStream, from: SocketAddr, router: axum::Router, _permit: SourcePermit) {
-    let tuned: io::Result<()> = sockets::tune(&stream);
-    if tuned.is_ok() {
-        serve_stream(router, stream, Caller::Plain { from }).await;
     }
 }

@@ -1,9 +1,11 @@
 //! Serves an axum router on accepted streams and on the agent's Unix socket.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -12,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use super::activity::{ObservedStream, observe};
+use super::slots::{Activity, Slot, Slots};
 use super::{ApiSocket, Caller, Login};
 
 /// The timeout for a request's headers, including idle time before the request.
@@ -19,7 +23,7 @@ const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
 /// The size limit of the request line and headers.
 const HEAD_MAX_BYTES: usize = 64 << 10;
 /// Concurrent connections on the Unix socket.
-const LOCAL_MAX: usize = 256;
+const LOCAL_MAX: usize = 512;
 /// How often to check that the socket file still exists.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The delay after a failed accept.
@@ -27,10 +31,23 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves one connection until it ends.
 pub async fn serve_stream(router: axum::Router, stream: impl AsyncRead + AsyncWrite + Unpin + Send, caller: Caller) {
-    serve_connection(router, stream, caller, None).await;
+    serve_in(&Slots::new(usize::MAX, usize::MAX), router, stream, caller).await;
 }
 
-async fn serve_connection(
+/// Serves one connection of a listener until it ends or is displaced.
+pub(crate) async fn serve_in(
+    slots: &Slots,
+    router: axum::Router,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+    caller: Caller,
+) {
+    if let Some(slot) = slots.take(caller.to_string()) {
+        serve_connection(slot, router, stream, caller, None).await;
+    }
+}
+
+pub(super) async fn serve_connection(
+    slot: Slot,
     router: axum::Router,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send,
     caller: Caller,
@@ -38,19 +55,37 @@ async fn serve_connection(
 ) {
     let who = caller.to_string();
     let router = TowerToHyperService::new(router);
+    let slot = Arc::new(slot);
+    let stream = TokioIo::new(ObservedStream::new(stream, slot.clone()));
+    let own_slot = slot.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
         if let Some(login) = login {
             request.extensions_mut().insert(login);
         }
-        router.call(request)
+        let slot = own_slot.clone();
+        router.call(observe(request, &slot)).map_ok(move |mut response: axum::response::Response| {
+            slot.begin(Activity::Waiting);
+            // A client that keeps its connection busy would otherwise never give way.
+            if slot.is_listener_full() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        })
     });
     let mut builder = http1::Builder::new();
     // `max_buf_size` applies only while the headers are incomplete, so `max_header_size` is needed too.
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX).max_buf_size(HEAD_MAX_BYTES);
     builder.max_header_size(HEAD_MAX_BYTES);
-    if let Err(e) = builder.serve_connection(TokioIo::new(stream), service).await {
-        tracing::debug!("connection from {who} closed: {e}");
+    tokio::select! {
+        // A displaced connection must not begin another request.
+        biased;
+        () = slot.displaced() => tracing::debug!("connection from {who} closed to make room for another"),
+        ended = builder.serve_connection(stream, service) => {
+            if let Err(e) = ended {
+                tracing::debug!("connection from {who} closed: {e}");
+            }
+        }
     }
 }
 
@@ -58,17 +93,21 @@ async fn serve_connection(
 /// recreated, unless another process is listening at its path.
 pub async fn serve_unix(mut api_socket: ApiSocket, router: axum::Router) {
     let mut open = JoinSet::new();
+    let slots = Slots::new(LOCAL_MAX, LOCAL_MAX);
     let mut path_check = interval(CHECK_EVERY);
     path_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_error = None;
     loop {
         tokio::select! {
-            accepted = api_socket.listener().accept(), if open.len() < LOCAL_MAX => {
+            accepted = slots.room().then(|()| api_socket.listener().accept()) => {
                 let peer = accepted.and_then(|(stream, _)| Ok((stream.peer_cred()?, stream)));
                 match peer {
                     Ok((peer, stream)) => {
                         let login = peer.pid().and_then(Login::of).filter(|login| login.uid != peer.uid());
-                        open.spawn(serve_connection(router.clone(), stream, Caller::Local { uid: peer.uid() }, login).boxed());
+                        let caller = Caller::Local { uid: peer.uid() };
+                        if let Some(slot) = slots.take(caller.to_string()) {
+                            open.spawn(serve_connection(slot, router.clone(), stream, caller, login).boxed());
+                        }
                     }
                     Err(e) => {
                         tracing::warn!("cannot accept on the local socket: {e}; retrying");

@@ -1,8 +1,8 @@
-//! Limits of the key/value API: watches from expired revisions, too many watches, and the loss of the leader during
+//! Limits of the API: watches from expired revisions, too many watches or long polls, and the loss of the leader during
 //! forwarded requests.
 
-use std::cell::Cell;
-use std::io::{BufReader, Read};
+use std::cell::{Cell, RefCell};
+use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,6 +15,8 @@ use crate::support::http::{Response, ask, connect, get, put, three, until_line};
 /// The limits that docs/reference/kv.md documents.
 const WATCHES_MAX: usize = 128;
 const VALUE_MAX_BYTES: usize = 128 << 10;
+/// The limit that docs/reference/security.md documents.
+const LOCAL_CONNECTIONS_MAX: usize = 512;
 
 #[lab]
 fn a_watch_from_an_expired_revision_is_rejected_and_resumes_after_a_read() {
@@ -84,6 +86,31 @@ fn the_watch_limit_applies_per_listener() {
         stream.read_exact(&mut head).unwrap();
         head.ends_with(b"200")
     });
+}
+
+#[lab]
+fn commands_work_while_more_long_polls_than_the_socket_allows_keep_reconnecting() {
+    let Some(bench) = Bench::new(&["n1"]) else { return };
+    let poll = || {
+        let stream = connect(&bench, "n1", "GET /v1/changes?after=999999999&within_ms=60000 HTTP/1.1", b"");
+        stream.set_nonblocking(true).unwrap();
+        stream
+    };
+    let polls = RefCell::new((0..LOCAL_CONNECTIONS_MAX + 100).map(|_| poll()).collect::<Vec<_>>());
+    let reconnects = Cell::new(0);
+    thread::scope(|scope| {
+        let commands = scope.spawn(|| ["halt", "run", "logs"].map(|verb| bench.ctl("n1", &[verb, "testpkg1"])));
+        bench.until("the commands have ended", || {
+            for stream in polls.borrow_mut().iter_mut() {
+                if !stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
+                    *stream = poll();
+                    reconnects.set(reconnects.get() + 1);
+                }
+            }
+            commands.is_finished()
+        });
+    });
+    assert!(reconnects.get() >= 100, "the socket was not full");
 }
 
 /// Repeats a write through a follower until it succeeds. Returns the errors and the final response.

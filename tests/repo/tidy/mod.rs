@@ -290,7 +290,7 @@ fn shares_generic_code(source: &Source) -> Violations {
 const BANNED: &[&str] = &["manager", "handler", "helper", "util", "utils", "common", "data", "info"];
 
 /// Names that are imposed by other crates' traits.
-const FOREIGN: &[&str] = &["SnapshotData", "sync_data"];
+const FOREIGN: &[&str] = &["Data", "SnapshotData", "sync_data"];
 
 fn has_no_empty_names(source: &Source) -> Violations {
     let mut found = vec![];
