@@ -2,6 +2,9 @@
 //!
 //! Agents are tried in turn, starting with the one that responded last. After a lost response, only idempotent requests
 //! are retried: GETs, and changes with an idempotency key. While the local agent restarts itself, requests are held back.
+//! Of several members, one that has a leader is preferred (`leader`).
+
+mod leader;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -49,6 +52,8 @@ pub struct Client {
     endpoints: Endpoints,
     /// Index of the agent that responded last.
     current: Arc<AtomicUsize>,
+    /// The last search for a member that has a leader.
+    last_search: Arc<tokio::sync::Mutex<Option<leader::Search>>>,
     /// See [`Client::after_change`].
     after_change: bool,
     /// See [`Client::without_retries`].
@@ -66,6 +71,7 @@ impl Client {
         Ok(Self {
             endpoints,
             current: Arc::default(),
+            last_search: Arc::default(),
             after_change: false,
             single_attempt_within: None,
             out: Out::new(json),
@@ -162,6 +168,7 @@ impl Client {
     /// Opens a streaming response, and returns its status and lines.
     pub async fn lines(&self, call: &Call) -> Result<(u16, Lines), Failed> {
         self.wait_for_restart().await;
+        self.prefer_leader().await;
         let mut errors = Vec::new();
         for at in self.order() {
             match self.open(at, call).await {
@@ -222,7 +229,7 @@ impl Client {
     }
 
     async fn send_with_progress(&self, call: &Call) -> Result<HttpResponse, Failed> {
-        let asking = self.rounds(call);
+        let asking = self.send_preferring_leader(call);
         tokio::pin!(asking);
         match timeout(PROGRESS_DELAY, &mut asking).await {
             Ok(answer) => answer,
@@ -525,6 +532,7 @@ mod tests {
         Client {
             endpoints,
             current: Arc::default(),
+            last_search: Arc::default(),
             after_change: false,
             single_attempt_within: None,
             out: Out::new(true),

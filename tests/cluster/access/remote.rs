@@ -1,6 +1,10 @@
-//! Remote users: certificates, fallback between endpoints, and revocation.
+//! Remote users: certificates, the choice between endpoints, and revocation.
 
-use crate::support::bench::Bench;
+use std::fs;
+
+use pkgctl::lab::{CLIENT, Cable};
+
+use crate::support::bench::{Bench, PATIENCE, PKGCTL};
 use crate::support::credentials::{operator, remote};
 
 #[lab]
@@ -43,6 +47,53 @@ fn a_remote_user_can_run_commands_until_revoked() {
     let again = bench.lab.scratch().join("again").display().to_string();
     let (code, said) = bench.try_ctl("n2", &["cluster", "client", "alice", "--out", &again]);
     assert!(code == 4 && said.contains("names cannot be reused"), "{code} {said}");
+}
+
+/// Partitions a member from the others. Clients still reach it.
+fn isolate(bench: &Bench, node: &str) {
+    let apart_from = ["n1", "n2", "n3"].into_iter().filter(|other| *other != node).map(str::to_owned).collect();
+    bench.lab.cable(node, Cable { apart_from, ..Cable::default() }).unwrap();
+}
+
+#[lab]
+fn a_remote_user_leaves_an_isolated_member_and_is_still_answered_without_any_leader() {
+    let Some(bench) = Bench::new(&["n1", "n2", "n3"]) else { return };
+    let alice = operator(&bench, "alice");
+    let shell = |line: &str| bench.lab.run_in(CLIENT, &["/bin/sh", "-c", line], PATIENCE).unwrap().stdout;
+    let in_background = |name: &str, words: &str| {
+        let file = bench.lab.scratch().join(name);
+        shell(&format!("{PKGCTL} {} {words} >{} 2>&1 &", alice.join(" "), file.display()));
+        move || fs::read_to_string(&file).unwrap_or_default()
+    };
+    let responder = |json: &str| {
+        let answer: serde_json::Value = serde_json::from_str(json.lines().next().unwrap_or_default()).expect(json);
+        (answer["node"] == "n1", answer["stale"] == true)
+    };
+    let status = || responder(&remote(&bench, &alice, &["status", "--json"]).1);
+
+    let revision = crate::support::http::put(&bench, "n2", "key", b"before");
+    let watch = in_background("watch", &format!("kv watch key --after {}", revision - 1));
+    let ui = in_background("ui", "ui --no-browser --port 8099");
+    bench.until("both have started", || watch().contains("before") && ui().contains("Ctrl-C"));
+    let token = ui().split_once("token=").unwrap().1.lines().next().unwrap().to_owned();
+    let curl = "curl -s -H 'origin: http://127.0.0.1:8099' http://127.0.0.1:8099";
+    let secret = shell(&format!("{curl}/session -X POST -H 'x-pkgctl-secret: {token}'"));
+    let overview = || responder(&shell(&format!("{curl}/v1/overview -H 'x-pkgctl-secret: {secret}'")));
+    assert_eq!([status(), overview()], [(true, false); 2], "a healthy first endpoint is used");
+
+    isolate(&bench, "n1");
+    bench.wait_for_new_leader("n2", "n1");
+    assert_eq!(status(), (false, false));
+    assert_eq!(remote(&bench, &alice, &["kv", "set", "key", "after"]).0, 0);
+    bench.until("the watch has moved", || watch().contains("after"));
+    bench.until("the web UI has moved", || overview() == (false, false));
+    assert_eq!(watch().matches("before").count(), 1);
+
+    isolate(&bench, "n2");
+    bench.until("the first endpoint answers from its own copy", || status() == (true, true));
+    bench.until("the web UI reports the loss too", || overview().1);
+    let (code, said) = remote(&bench, &alice, &["status", "--check"]);
+    assert_eq!(code, 2, "{said}");
 }
 
 #[lab]

@@ -72,8 +72,16 @@ async fn follow(client: &Client, out: &Out, meant: &Meant, after: &mut Option<Lo
     if status != 200 {
         return Err(refused(status, lines.next().await.ok().flatten().unwrap_or_default()));
     }
+    // An isolated member keeps the watch open, but learns of no changes.
+    tokio::select! {
+        ended = print_events(out, &mut lines, after) => ended,
+        () = client.until_switched() => Err(Lost::Broken("the member cannot reach a leader".to_owned())),
+    }
+}
+
+async fn print_events(out: &Out, lines: &mut Lines, after: &mut Option<LogIndex>) -> Result<(), Lost> {
     let mut event = Event::default();
-    while let Some(line) = next(&mut lines).await? {
+    while let Some(line) = next(lines).await? {
         if let Some(id) = line.strip_prefix("id: ") {
             event.id = id.parse().ok().map(LogIndex);
         } else if let Some(name) = line.strip_prefix("event: ") {
