@@ -24,6 +24,7 @@ use crate::engine::command::StopScope;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::fence::{FenceAction, FenceDevice, Fencing};
+use crate::engine::log_times::Stretch;
 use crate::engine::maintenance::{Directive, Scope};
 use crate::engine::operator::{ClientName, Grant, Operator};
 use crate::engine::standalone::Standalone;
@@ -481,6 +482,9 @@ pub struct LogPart {
     /// Where the next part begins.
     pub next: u64,
     pub bytes: Vec<u8>,
+    /// When the lines were captured. Releases before 0.8.0 omit it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub times: Vec<Stretch>,
 }
 
 /// `PUT /v1/cluster/clients/NAME`: a certificate for an operator.

@@ -1,19 +1,22 @@
 //! Writes and rotates logs. Rotation copies and truncates, because programs keep their log open.
 //!
-//! If a log has grown far beyond the size limit between two checks, only its end is kept. Output written in the few
-//! microseconds between the copy and the truncation is lost. A client that follows a log continues at its new
-//! beginning.
+//! If a log has grown far beyond the size limit between two checks, only its end is kept. The writers of a package's
+//! log wait between the copy and the truncation (`host::timed_log`). Other logs lose what is written in those few
+//! microseconds. A client that follows a log continues at its new beginning.
 
-use std::fs::{self, DirEntry, File, OpenOptions};
-use std::io::{self, Seek, SeekFrom, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::engine::package_log::ROTATED_COPIES;
+use crate::engine::log_times::{Record, index_path};
+use crate::engine::package_log::{ROTATED_COPIES, time_of};
+use crate::host::clock::wall_now;
 use crate::host::own_files;
+use crate::host::timed_log::{LockedIndex, TimedLog, existing_index, remove_index};
 
 /// A log longer than this is rotated.
 const SIZE_MAX_BYTES: u64 = 16 << 20;
@@ -34,7 +37,9 @@ impl PackageLogs {
         crate::task::spawn(async move {
             while let Some((path, line)) = queue.recv().await {
                 let write = move || {
-                    if let Err(error) = own_files::append(&path).and_then(|mut log| log.write_all(line.as_bytes())) {
+                    let time = time_of(line.as_bytes()).unwrap_or_else(wall_now);
+                    let log = own_files::append(&path).map(|log| TimedLog::new(log, &path));
+                    if let Err(error) = log.and_then(|mut log| log.append(line.as_bytes(), time)) {
                         tracing::warn!(path = %path.display(), "dropped a log line: {error}");
                     }
                 };
@@ -67,24 +72,32 @@ pub(super) async fn rotate(directories: Vec<PathBuf>) {
 
 fn rotate_in(directory: &Path, size_max: u64) {
     let Ok(found) = fs::read_dir(directory) else { return };
-    // Check the size before opening, since there may be hundreds of logs.
-    let is_long =
-        |entry: &DirEntry| entry.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > size_max);
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
-    for path in found.filter_map(Result::ok).filter(is_long).map(|entry| entry.path()).filter(is_log) {
+    for path in found.filter_map(Result::ok).map(|entry| entry.path()).filter(is_log) {
+        // Check the size before opening, since there may be hundreds of logs.
+        if !is_long(&path, size_max) {
+            continue;
+        }
         if let Err(error) = rotate_one(&path, size_max) {
             tracing::warn!(path = %path.display(), "cannot rotate this log, so it keeps growing: {error}; check the free space");
         }
     }
 }
 
+/// Whether a log or its index exceeds the limit. Very short lines make the index the larger one.
+fn is_long(path: &Path, size_max: u64) -> bool {
+    let size = |path: &Path| path.symlink_metadata().ok().filter(fs::Metadata::is_file).map_or(0, |file| file.len());
+    let log_size = size(path);
+    log_size > size_max || (log_size > size_max / Record::BYTES as u64 && size(&index_path(path)) > size_max)
+}
+
 fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
     let mut log = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
     let metadata = log.metadata()?;
-    if !metadata.is_file() || metadata.len() <= size_max {
+    if !metadata.is_file() {
         return Ok(());
     }
-    log.seek(SeekFrom::Start(metadata.len().saturating_sub(GROWTH_MAX * size_max)))?;
+    let skipped = log.seek(SeekFrom::Start(metadata.len().saturating_sub(GROWTH_MAX * size_max)))?;
     let numbered = |number: u32| PathBuf::from(format!("{}.{number}", path.display()));
     let fresh = numbered(0);
     if let Err(error) = copy(&mut log, &fresh) {
@@ -93,15 +106,30 @@ fn rotate_one(path: &Path, size_max: u64) -> io::Result<()> {
         return Err(error);
     }
     for number in (0..ROTATED_COPIES).rev() {
-        match fs::rename(numbered(number), numbered(number + 1)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        let (from, to) = (numbered(number), numbered(number + 1));
+        rename_if_exists(&from, &to)?;
+        remove_index(&to)?;
+        rename_if_exists(&index_path(&from), &index_path(&to))?;
     }
+    let index = existing_index(path);
+    let index = index.as_ref().and_then(|index| LockedIndex::lock(index).ok());
     // Also copy what the program wrote during the first pass.
     let mut copied = OpenOptions::new().append(true).open(numbered(1))?;
     io::copy(&mut log, &mut copied)?;
-    log.set_len(0)
+    log.set_len(0)?;
+    if let Some(index) = index
+        && let Err(error) = index.move_to(&numbered(1), skipped)
+    {
+        tracing::warn!(path = %path.display(), "cannot keep the times of the rotated lines: {error}; check the free space");
+    }
+    Ok(())
+}
+
+fn rename_if_exists(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 fn copy(log: &mut File, to: &Path) -> io::Result<()> {
@@ -120,6 +148,10 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+    use crate::api::routes::read_log;
+    use crate::api::types::LogWindow;
+    use crate::engine::WallMillis;
+    use crate::engine::log_times::timed_lines;
 
     fn read(dir: &Path, name: &str) -> String {
         fs::read_to_string(dir.join(name)).unwrap_or_default()
@@ -151,6 +183,58 @@ mod tests {
         let kept = read(dir.path(), "p.log.1");
         assert_eq!((kept.len(), kept.ends_with("the end")), (200, true));
         assert_eq!(read(dir.path(), "p.log"), "");
+    }
+
+    fn open(path: &Path) -> TimedLog {
+        TimedLog::new(own_files::append(path).unwrap(), path)
+    }
+
+    /// The lines of a file, each after the milliseconds of its time.
+    async fn timed(path: &Path) -> Vec<String> {
+        let part = read_log(path, LogWindow { offset: Some(0), tail: None }).await.unwrap();
+        let lines = timed_lines(&part.bytes, &part.times).into_iter();
+        lines.map(|line| format!("{} {}", line.time.unwrap_or_default().0, line.text.escape_ascii())).collect()
+    }
+
+    #[tokio::test]
+    async fn lines_keep_their_times_through_rotations_and_truncation() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("p.log");
+        let mut log = open(&path);
+        log.append(b"skipped\nkept\n", WallMillis(1)).unwrap();
+        log.append(b"1234\n", WallMillis(2)).unwrap();
+        rotate_in(dir.path(), 5);
+        log.append(b"second\n", WallMillis(3)).unwrap();
+        rotate_in(dir.path(), 5);
+        log.append(b"third\n", WallMillis(4)).unwrap();
+        assert_eq!(timed(&dir.path().join("p.log.2")).await, ["1 kept\\n", "2 1234\\n"]);
+        assert_eq!(timed(&dir.path().join("p.log.1")).await, ["3 second\\n"]);
+        assert_eq!(timed(&path).await, ["4 third\\n"]);
+        fs::write(&path, "a\n").unwrap();
+        assert_eq!(timed(&path).await, ["0 a\\n"]);
+        log.append(b"b\n", WallMillis(5)).unwrap();
+        assert_eq!(timed(&path).await, ["0 a\\n", "5 b\\n"]);
+    }
+
+    #[test]
+    fn nothing_that_is_written_during_a_rotation_is_lost() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("p.log");
+        let mut log = open(&path);
+        let lines: Vec<String> = (0..20_000).map(|number| format!("{number}\n")).collect();
+        let mut found = String::new();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                for line in &lines {
+                    log.append(line.as_bytes(), WallMillis(1)).unwrap();
+                }
+            });
+            while !writer.is_finished() {
+                rotate_one(&path, SIZE_MAX_BYTES).unwrap();
+                found.push_str(&read(dir.path(), "p.log.1"));
+            }
+        });
+        assert!(found + &read(dir.path(), "p.log") == lines.concat());
     }
 
     #[test]

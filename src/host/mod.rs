@@ -9,6 +9,7 @@
 //! - `containment`: checks that lease expiry would kill all processes of a resource.
 //! - `loopback_demo`: recognizes the demo's nodes that run without namespaces.
 //! - [`kill_timer`]: a kernel timer that kills its own process at an absolute time.
+//! - `timed_log`: appends to a package's log, and records when.
 //! - [`timed`]: a packet socket that a kernel timer disables at a deadline.
 //! - [`inherited`]: file descriptors preserved across exec.
 //! - [`own_files`]: creates files and directories with safe permissions, and rejects those that other users could modify.
@@ -75,6 +76,7 @@ pub mod systemd;
 pub mod tap;
 pub(crate) mod tickle;
 pub mod timed;
+pub(crate) mod timed_log;
 pub(crate) mod uncontained;
 pub mod units;
 pub mod users;

@@ -25,8 +25,7 @@ impl<P: Platform> Agent<P> {
         let start = part.next.saturating_sub(part.bytes.len() as u64);
         let before = read_range(&path, start.saturating_sub(margin), margin.min(start)).await?;
         let after = read_range(&path, part.next, margin).await?;
-        let window = before.len()..before.len() + part.bytes.len();
-        Ok(LogPart { next: part.next, bytes: redactor.mask(&[before, part.bytes, after].concat(), window) })
+        Ok(mask(&redactor, &before, part, &after))
     }
 
     /// The units come from this node's state, so that a request cannot name others.
@@ -59,6 +58,23 @@ impl<P: Platform> Agent<P> {
         }
         redactor
     }
+}
+
+/// Masks each stretch of lines separately, because masking changes its length. `before` and `after` surround the part in the log.
+fn mask(redactor: &Redactor, before: &[u8], mut part: LogPart, after: &[u8]) -> LogPart {
+    let log = [before, &part.bytes[..], after].concat();
+    let margin = redactor.longest();
+    let mut start = before.len();
+    part.bytes.clear();
+    for stretch in &mut part.times {
+        let end = start + stretch.length;
+        let from = start.saturating_sub(margin);
+        let masked = redactor.mask(&log[from..log.len().min(end + margin)], start - from..end - from);
+        stretch.length = masked.len();
+        part.bytes.extend(masked);
+        start = end;
+    }
+    part
 }
 
 async fn read_range(path: &str, offset: u64, length: u64) -> io::Result<Vec<u8>> {

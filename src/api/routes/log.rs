@@ -1,5 +1,7 @@
 //! Reads a package's log and its units' journal on any node, optionally waiting for new output.
 
+mod times;
+
 use std::io::SeekFrom;
 use std::path::{Path as FilePath, PathBuf};
 use std::time::Duration;
@@ -11,12 +13,14 @@ use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::sync::Semaphore;
 
+use self::times::times_of;
 use super::body::{PathName, QueryParams, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::{LogPart, LogWindow};
 use crate::blocking;
+use crate::engine::log_times::{TIMESTAMPS_HEADER, stamp, timed_lines};
 use crate::engine::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES, merge};
 use crate::engine::{NodeId, Rejected};
 use crate::package::PackageName;
@@ -33,7 +37,7 @@ pub const NEXT_OFFSET: &str = "x-next-offset";
 pub(crate) const NEXT_CURSOR: &str = "x-next-cursor";
 const CURSOR_MAX_BYTES: usize = 256;
 
-/// `GET /v1/packages/P/log?offset=N&within_ms=M&tail=B&node=N&journal=true&cursor=C`.
+/// `GET /v1/packages/P/log?offset=N&within_ms=M&tail=B&node=N&journal=true&cursor=C&timestamps=true`.
 #[derive(Deserialize)]
 pub struct LogQuery {
     offset: Option<u64>,
@@ -47,6 +51,9 @@ pub struct LogQuery {
     #[serde(default)]
     journal: bool,
     cursor: Option<String>,
+    /// Whether to put its time before each line.
+    #[serde(default)]
+    timestamps: bool,
 }
 
 /// Returns part of the log, with the next offset in the `x-next-offset` header.
@@ -81,7 +88,12 @@ pub async fn log<D: Backend>(
             if let Some(cursor) = journal.cursor.and_then(|cursor| HeaderValue::try_from(cursor).ok()) {
                 headers.insert(NEXT_CURSOR, cursor);
             }
-            return Ok((headers, merge(&part.bytes, &journal.entries)));
+            let lines = merge(&timed_lines(&part.bytes, &part.times), &journal.entries, wanted.offset.is_some());
+            if wanted.timestamps {
+                headers.insert(TIMESTAMPS_HEADER, HeaderValue::from_static("true"));
+                return Ok((headers, stamp(&lines)));
+            }
+            return Ok((headers, lines.iter().flat_map(|line| line.text).copied().collect()));
         }
         left -= 1;
         tokio::time::sleep(every).await;
@@ -123,7 +135,7 @@ fn remote_node<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, A
 }
 
 /// Reads part of a local log. If the log is shorter than the requested tail, the rest comes from the newest rotated
-/// file.
+/// file. The part's times cover all of its bytes.
 ///
 /// # Errors
 /// The file cannot be read. A missing file counts as an empty log.
@@ -150,32 +162,34 @@ async fn read_window(path: &FilePath, window: LogWindow) -> std::io::Result<LogP
     if let Some(offset) = window.offset {
         // A file shorter than the offset was rotated, so read it from the start.
         let offset = if offset > length { 0 } else { offset };
-        let bytes = read_from(&mut log, offset).await?;
-        return Ok(LogPart { next: offset + bytes.len() as u64, bytes });
+        return read_from(&mut log, path, offset).await;
     }
     let tail = window.tail.unwrap_or(length);
-    let (next, mut bytes) = end_of(&mut log, length, tail).await?;
+    let mut part = end_of(&mut log, path, length, tail).await?;
+    let copy_path = rotated_path(path, 1);
     let missing = tail.saturating_sub(length).min(CHUNK_MAX_BYTES.saturating_sub(length));
     if missing > 0
-        && let Some(mut copy) = open(&rotated_path(path, 1)).await?
+        && let Some(mut copy) = open(&copy_path).await?
     {
         let length = copy.metadata().await?.len();
-        let (_, before) = end_of(&mut copy, length, missing).await?;
-        bytes.splice(..0, before);
+        let before = end_of(&mut copy, &copy_path, length, missing).await?;
+        part.bytes.splice(..0, before.bytes);
+        part.times.splice(..0, before.times);
     }
-    Ok(LogPart { next, bytes })
+    Ok(part)
 }
 
 /// Reads from a rotated file. An offset beyond its end returns no bytes, and the offset of the end.
 async fn read_rotated(path: &FilePath, offset: u64) -> std::io::Result<LogPart> {
     let number = offset / OFFSETS_PER_FILE;
     let start = number * OFFSETS_PER_FILE;
-    let Some(mut copy) = open(&rotated_path(path, number)).await? else {
-        return Ok(LogPart { next: start, bytes: Vec::new() });
+    let path = rotated_path(path, number);
+    let Some(mut copy) = open(&path).await? else {
+        return Ok(LogPart { next: start, ..LogPart::default() });
     };
     let position = (offset - start).min(copy.metadata().await?.len());
-    let bytes = read_from(&mut copy, position).await?;
-    Ok(LogPart { next: start + position + bytes.len() as u64, bytes })
+    let part = read_from(&mut copy, &path, position).await?;
+    Ok(LogPart { next: start + part.next, ..part })
 }
 
 /// Opens a log; `None` if it does not exist, as when the package has never run here.
@@ -195,23 +209,28 @@ fn rotated_path(path: &FilePath, number: u64) -> PathBuf {
     name.into()
 }
 
-async fn read_from(file: &mut File, offset: u64) -> std::io::Result<Vec<u8>> {
-    file.seek(SeekFrom::Start(offset)).await?;
-    let mut bytes = Vec::new();
-    file.take(CHUNK_MAX_BYTES).read_to_end(&mut bytes).await?;
-    Ok(bytes)
+async fn read_from(file: &mut File, path: &FilePath, offset: u64) -> std::io::Result<LogPart> {
+    let bytes = read_chunk(file, offset).await?;
+    Ok(LogPart { next: offset + bytes.len() as u64, times: times_of(path, offset, &bytes).await, bytes })
 }
 
-/// Returns the next offset and the last `tail` bytes. A partial first line is dropped unless it is the only line.
-async fn end_of(file: &mut File, length: u64, tail: u64) -> std::io::Result<(u64, Vec<u8>)> {
+/// Returns the last `tail` bytes. A partial first line is dropped unless it is the only line.
+async fn end_of(file: &mut File, path: &FilePath, length: u64, tail: u64) -> std::io::Result<LogPart> {
     let offset = length.saturating_sub(tail);
-    let mut bytes = read_from(file, offset).await?;
+    let mut bytes = read_chunk(file, offset).await?;
     let next = offset + bytes.len() as u64;
     let part = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     if offset > 0 && part < bytes.len() {
         bytes.drain(..part);
     }
-    Ok((next, bytes))
+    Ok(LogPart { next, times: times_of(path, next - bytes.len() as u64, &bytes).await, bytes })
+}
+
+async fn read_chunk(file: &mut File, offset: u64) -> std::io::Result<Vec<u8>> {
+    file.seek(SeekFrom::Start(offset)).await?;
+    let mut bytes = Vec::new();
+    file.take(CHUNK_MAX_BYTES).read_to_end(&mut bytes).await?;
+    Ok(bytes)
 }
 
 fn failed(path: &FilePath, error: &std::io::Error) -> ApiError {

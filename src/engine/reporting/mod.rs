@@ -9,13 +9,14 @@
 //! - [`outcome`]: how an operation has ended. `standby`: whether a node could take over a package.
 //! - `drift`: the files that differ between the nodes.
 //! - `marker`: facts that released formats carry as text.
-//! - [`output`] and `package_log`: the output of programs, and the format of a package's log.
+//! - [`output`] and `package_log`: the output of programs, and the format of a package's log. `log_times`: when its lines were captured.
 
 pub(crate) mod drift;
 pub mod event;
 mod event_kind;
 pub mod incident;
 pub mod ledger;
+pub(crate) mod log_times;
 pub(crate) mod marker;
 pub mod notice;
 pub mod outage;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use super::log_times::TimedLine;
 use crate::engine::{State, WallMillis};
 use crate::package::{Package, PackageName};
 
@@ -47,32 +48,52 @@ pub(crate) fn timestamp(line: &[u8]) -> Option<&[u8]> {
     line.get(..TIMESTAMP_BYTES).filter(|text| text[10] == b'T' && text.ends_with(b"Z"))
 }
 
+/// The time with which a line begins, in the log's format.
+pub(crate) fn time_of(line: &[u8]) -> Option<WallMillis> {
+    let time = humantime::parse_rfc3339(std::str::from_utf8(timestamp(line)?).ok()?).ok()?;
+    u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(WallMillis)
+}
+
 /// The timestamp of a line that an agent wrote, as opposed to a service's output.
 pub(crate) fn own_timestamp(line: &[u8]) -> Option<&[u8]> {
     let timestamp = timestamp(line)?;
     line[TIMESTAMP_BYTES..].starts_with(b" pkgctl: ").then_some(timestamp)
 }
 
-/// Inserts journal entries among the agent's lines by time. Program output has no timestamps, and stays where it is.
-pub(crate) fn merge(log: &[u8], journal: &[String]) -> Vec<u8> {
-    let mut entries = journal.iter().map(String::as_bytes).peekable();
+/// Inserts journal entries among the lines by time. Output without a time stays with the line before it. If `may_continue_line`, the
+/// first line may be the rest of one that the client has received in part.
+pub(crate) fn merge<'a>(log: &[TimedLine<'a>], journal: &'a [String], may_continue_line: bool) -> Vec<TimedLine<'a>> {
+    let mut entries = journal.iter().map(|entry| (time_of(entry.as_bytes()), entry.as_bytes())).peekable();
     let mut merged = Vec::new();
-    for line in log.split_inclusive(|byte| *byte == b'\n') {
+    for (number, line) in log.iter().enumerate() {
+        let own_time = own_timestamp(line.text).and_then(time_of);
+        let line_time = if number == 0 && may_continue_line { own_time } else { line.time.or(own_time) };
         // The next part continues an incomplete last line.
-        let is_earlier =
-            |entry: &&[u8]| !line.ends_with(b"\n") || own_timestamp(line).is_some_and(|time| *entry < time);
-        while let Some(entry) = entries.next_if(is_earlier) {
-            merged.extend(entry);
+        let is_open = !line.text.ends_with(b"\n");
+        while let Some((time, entry)) = entries.next_if(|(time, _)| is_open || (time.is_some() && *time < line_time)) {
+            merged.extend(lines_of_entry(time, entry));
         }
-        merged.extend(line);
+        merged.push(*line);
     }
-    merged.extend(entries.flatten());
+    for (time, entry) in entries {
+        merged.extend(lines_of_entry(time, entry));
+    }
     merged
+}
+
+fn lines_of_entry(time: Option<WallMillis>, entry: &[u8]) -> impl Iterator<Item = TimedLine<'_>> {
+    entry.split_inclusive(|byte| *byte == b'\n').map(move |text| TimedLine { time, text })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::log_times::{Stretch, timed_lines};
+
+    fn merged(log: &str, times: &[Stretch], journal: &[String], may_continue_line: bool) -> String {
+        let lines = merge(&timed_lines(log.as_bytes(), times), journal, may_continue_line);
+        lines.iter().map(|line| std::str::from_utf8(line.text).unwrap()).collect()
+    }
 
     #[test]
     fn journal_entries_are_merged_by_time_and_split_no_line() {
@@ -81,8 +102,11 @@ mod tests {
         let journal = [line(1, "a[1]: old"), line(3, "a[2]: crash"), line(5, "a[3]: new")];
         let [old, crash, new] = &journal;
         for end in ["", "incomplete"] {
-            let merged = merge(format!("{starting}output\n{failed}{end}").as_bytes(), &journal);
-            assert_eq!(String::from_utf8(merged).unwrap(), format!("{old}{starting}output\n{crash}{failed}{new}{end}"));
+            let merged = merged(&format!("{starting}output\n{failed}{end}"), &[], &journal, false);
+            assert_eq!(merged, format!("{old}{starting}output\n{crash}{failed}{new}{end}"));
         }
+        let times = [Stretch { length: 4, time: time_of(failed.as_bytes()) }];
+        assert_eq!(merged("a\nb\n", &times, &journal, false), format!("{old}{crash}a\nb\n{new}"));
+        assert_eq!(merged("a\nb\n", &times, &journal, true), format!("a\n{old}{crash}b\n{new}"));
     }
 }

@@ -1,12 +1,13 @@
-//! `pkgctl output`: copies the output of the keeper's programs from their pipes to their logs.
+//! `pkgctl output`: copies the output of the keeper's programs from their pipes to their logs, and records its time.
 //!
 //! One thread drains the pipes and another writes the logs, so an unresponsive disk does not stall programs. Output
 //! that overflows the queue is dropped, and the log records the amount once it is writable again. The process exits
-//! when the keeper has exited, all pipes are closed and all output is written.
+//! when the keeper has exited, all pipes are closed and all output is written. A message without a pipe tells it to
+//! write what it has read, and to leave the pipes to a successor.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,11 +21,13 @@ use nix::unistd::setsid;
 
 use super::log;
 use super::queue::{Queue, WriterJob};
-use crate::engine::codec;
+use crate::engine::package_log::format_timestamp;
 use crate::engine::time::BootTime;
+use crate::engine::{WallMillis, codec};
 use crate::host::clock::{boot_now, wall_now};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{block_signals, close_from};
+use crate::host::timed_log::TimedLog;
 
 /// The read size, equal to a pipe's capacity.
 const READ_BYTES: usize = 64 << 10;
@@ -94,13 +97,19 @@ fn drain_pipes(socket: &Packets, queue: &Queue) -> io::Result<()> {
         };
         for number in ready[..count].iter().map(EpollEvent::data) {
             if number == KEEPER_KEY {
-                while let Some(source) = accept(socket, &mut has_keeper)? {
-                    last += 1;
-                    watch.add(&source.from, EpollEvent::new(EpollFlags::EPOLLIN, last))?;
-                    sources.insert(last, source);
-                }
-                if !has_keeper {
-                    watch.delete(socket)?;
+                while has_keeper && let Some(message) = receive(socket)? {
+                    match message {
+                        Message::Pipe(source) => {
+                            last += 1;
+                            watch.add(&source.from, EpollEvent::new(EpollFlags::EPOLLIN, last))?;
+                            sources.insert(last, source);
+                        }
+                        Message::Replaced => return Ok(()),
+                        Message::KeeperExited => {
+                            has_keeper = false;
+                            watch.delete(socket)?;
+                        }
+                    }
                 }
             } else if let Some(source) = sources.get_mut(&number)
                 && !source.pass_on(&mut buffer, queue)
@@ -113,20 +122,27 @@ fn drain_pipes(socket: &Packets, queue: &Queue) -> io::Result<()> {
     Ok(())
 }
 
-/// The next pipe that the keeper has sent.
-fn accept(socket: &Packets, has_keeper: &mut bool) -> io::Result<Option<Source>> {
+/// What arrives on the keeper's socket.
+enum Message {
+    Pipe(Source),
+    /// An upgraded keeper starts a process of its own release instead.
+    Replaced,
+    KeeperExited,
+}
+
+/// The next message, if one is waiting.
+fn receive(socket: &Packets) -> io::Result<Option<Message>> {
     let packet = match socket.receive(Wait::No) {
         Ok(Some(packet)) => packet,
+        Ok(None) => return Ok(Some(Message::KeeperExited)),
         Err(Errno::EAGAIN) => return Ok(None),
         Err(errno) => return Err(errno.into()),
-        Ok(None) => {
-            *has_keeper = false;
-            return Ok(None);
-        }
     };
-    match (codec::decode::<String>(&packet.bytes), packet.fds.into_iter().next()) {
-        (Ok(log), Some(from)) => Ok(Some(Source { log: Path::new(&log).into(), from: File::from(from), lost: 0 })),
-        (_, _) => Err(io::Error::other("the keeper did not send a pipe")),
+    let log = codec::decode::<String>(&packet.bytes).map_err(io::Error::other)?;
+    match packet.fds.into_iter().next() {
+        Some(from) => Ok(Some(Message::Pipe(Source { log: Path::new(&log).into(), from: File::from(from), lost: 0 }))),
+        None if log.is_empty() => Ok(Some(Message::Replaced)),
+        None => Err(io::Error::other("the keeper did not send a pipe")),
     }
 }
 
@@ -139,22 +155,25 @@ impl Source {
         };
         if count == 0 {
             if self.lost > 0 {
-                queue.offer(WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: Vec::new() });
+                queue.offer(self.job(&[]));
             }
             // Close the log. It is reopened if another of the package's programs writes to it.
             queue.offer(WriterJob::Ended { log: Arc::clone(&self.log) });
             return false;
         }
-        let job = WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: buffer[..count].to_vec() };
-        self.lost = if queue.offer(job) { 0 } else { self.lost + count as u64 };
+        self.lost = if queue.offer(self.job(&buffer[..count])) { 0 } else { self.lost + count as u64 };
         true
+    }
+
+    fn job(&self, bytes: &[u8]) -> WriterJob {
+        WriterJob::Bytes { log: Arc::clone(&self.log), lost: self.lost, bytes: bytes.to_vec(), time: wall_now() }
     }
 }
 
 /// A log that is being written.
 #[derive(Default)]
 struct Log {
-    file: Option<(File, BootTime)>,
+    file: Option<(TimedLog, BootTime)>,
     lost: u64,
     why: String,
 }
@@ -164,12 +183,12 @@ fn write_all(queue: &Queue) {
     while let Some(job) = queue.next() {
         match job {
             WriterJob::Ended { log } => drop(logs.remove(&*log)),
-            WriterJob::Bytes { log, lost, bytes } => {
+            WriterJob::Bytes { log, lost, bytes, time } => {
                 let state = logs.entry(log.to_path_buf()).or_default();
                 if lost > 0 {
                     state.lose(lost, "the disk was unresponsive");
                 }
-                if let Err(error) = state.write(&log, &bytes) {
+                if let Err(error) = state.write(&log, &bytes, time) {
                     if state.lost == 0 {
                         eprintln!("pkgctl output: {}: {error}; discarding program output for this log", log.display());
                     }
@@ -187,18 +206,18 @@ impl Log {
         why.clone_into(&mut self.why);
     }
 
-    fn write(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    fn write(&mut self, path: &Path, bytes: &[u8], time: WallMillis) -> io::Result<()> {
         let mut file = match self.file.take() {
             Some((file, opened)) if boot_now().since(opened) < REOPEN_INTERVAL => (file, opened),
-            Some(_) | None => (log::open(path).map_err(io::Error::other)?, boot_now()),
+            Some(_) | None => (TimedLog::new(log::open(path).map_err(io::Error::other)?, path), boot_now()),
         };
         if self.lost > 0 {
-            let at = std::time::UNIX_EPOCH + Duration::from_millis(wall_now().0);
-            let at = humantime::format_rfc3339_millis(at);
-            writeln!(file.0, "{at} pkgctl: {} bytes of earlier output were lost: {}", self.lost, self.why)?;
+            let at = format_timestamp(time);
+            let note = format!("{at} pkgctl: {} bytes of earlier output were lost: {}\n", self.lost, self.why);
+            file.0.append(note.as_bytes(), time)?;
             self.lost = 0;
         }
-        file.0.write_all(bytes)?;
+        file.0.append(bytes, time)?;
         self.file = Some(file);
         Ok(())
     }
@@ -216,12 +235,12 @@ mod tests {
         std::fs::create_dir(&path).unwrap();
         let mut log = Log::default();
         for _ in 0..2 {
-            let error = log.write(&path, b"gone\n").unwrap_err();
+            let error = log.write(&path, b"gone\n", wall_now()).unwrap_err();
             log.lose(5, &error.to_string());
         }
         std::fs::remove_dir(&path).unwrap();
-        log.write(&path, b"here\n").unwrap();
-        log.write(&path, b"and here\n").unwrap();
+        log.write(&path, b"here\n", wall_now()).unwrap();
+        log.write(&path, b"and here\n", wall_now()).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].contains("10 bytes of earlier output were lost: "), "{text}");

@@ -33,7 +33,7 @@ use crate::host::process::Process;
 const OPEN_TO_ALL: u32 = 0o666;
 /// Minimum interval between starts of the copier.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long an exiting keeper waits for the remaining output to be written.
+/// How long the keeper waits for an exiting copier to write the remaining output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pipes of all programs, by number, and the copier that drains them.
@@ -49,6 +49,8 @@ pub struct Outputs {
 struct Copier {
     process: Process,
     socket: Packets,
+    /// It was started before an in-place upgrade, and so runs the previous release.
+    is_inherited: bool,
 }
 
 #[derive(Debug)]
@@ -59,7 +61,7 @@ struct Pipe {
     is_given: bool,
 }
 
-/// The upgrade state of [`Outputs`], with descriptors as numbers. The copier keeps running during the upgrade.
+/// The upgrade state of [`Outputs`], with descriptors as numbers. The copier keeps running during the upgrade, and is replaced afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputsState {
     /// The copier's pidfd and socket.
@@ -112,7 +114,7 @@ impl Outputs {
         if let Some((process, socket)) = state.copier {
             let process = Process::from_fd(take(process)?);
             let socket = Packets::from_fd(take(socket)?);
-            new.copier = Some(Copier { process, socket });
+            new.copier = Some(Copier { process, socket, is_inherited: true });
         }
         for PipeState { number, log, from, is_given } in state.pipes {
             new.pipes.insert(number, Pipe { log, from: take(from)?, is_given });
@@ -148,6 +150,14 @@ impl Outputs {
     /// # Errors
     /// The copier could not be started. Retry soon, because programs block once their pipes are full.
     pub fn tend(&mut self) -> Result<bool, String> {
+        if let Some(copier) = self.copier.take_if(|copier| copier.is_inherited) {
+            // A copier of any release exits on a message without a pipe. What it has not read stays in the pipes.
+            match copier.socket.send(&codec::encode(""), &[], None, Wait::No) {
+                Ok(()) => copier.wait_for_exit(),
+                // Two copiers must not share a pipe, so try again next time.
+                Err(_) => self.copier = Some(copier),
+            }
+        }
         let is_early = self.started.is_some_and(|at| boot_now().since(at) < START_AGAIN_AFTER);
         let is_new = self.copier.is_none() && !self.pipes.is_empty() && !is_early;
         if is_new {
@@ -185,12 +195,9 @@ impl Outputs {
     /// Waits briefly for all output to reach the logs.
     pub fn finish(&mut self) {
         self.pipes.clear();
-        let Some(Copier { process, socket }) = self.copier.take() else { return };
-        drop(socket);
-        let mut watched = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
-        // After a timeout, the copier finishes on its own.
-        let _ = poll(&mut watched, PollTimeout::try_from(FLUSH_TIMEOUT).unwrap_or(PollTimeout::ZERO));
-        process.reap();
+        if let Some(copier) = self.copier.take() {
+            copier.wait_for_exit();
+        }
     }
 }
 
@@ -209,6 +216,16 @@ impl Copier {
         let pid = i32::try_from(child.id()).map_err(|_| failed(Errno::ESRCH.desc()))?;
         // The child has not been reaped, so its PID cannot have been reused. Dropping `child` has no effect.
         let process = Process::open(Pid::from_raw(pid)).map_err(|e| failed(e.desc()))?;
-        Ok(Self { process, socket })
+        Ok(Self { process, socket, is_inherited: false })
+    }
+
+    /// Closes the socket, and waits briefly for the remaining output to be written.
+    fn wait_for_exit(self) {
+        let Self { process, socket, .. } = self;
+        drop(socket);
+        let mut watched = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
+        // After a timeout, the copier finishes on its own.
+        let _ = poll(&mut watched, PollTimeout::try_from(FLUSH_TIMEOUT).unwrap_or(PollTimeout::ZERO));
+        process.reap();
     }
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::engine::WallMillis;
+
 /// Capacity in bytes.
 const BYTES_MAX: usize = 8 << 20;
 /// If a full queue makes no progress for this long, new jobs are dropped without waiting until it does.
@@ -18,6 +20,8 @@ pub enum WriterJob {
         /// The number of bytes dropped before these.
         lost: u64,
         bytes: Vec<u8>,
+        /// When the bytes left the pipe.
+        time: WallMillis,
     },
     /// A program's pipe has closed, so its log can be closed.
     Ended { log: Arc<Path> },
@@ -118,7 +122,7 @@ mod tests {
     use super::*;
 
     fn job(bytes: usize) -> WriterJob {
-        WriterJob::Bytes { log: Path::new("/p.log").into(), lost: 0, bytes: vec![0; bytes] }
+        WriterJob::Bytes { log: Path::new("/p.log").into(), lost: 0, bytes: vec![0; bytes], time: WallMillis(0) }
     }
 
     #[test]

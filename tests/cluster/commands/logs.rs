@@ -1,9 +1,11 @@
-//! `pkgctl logs` finds the owner's log, selects lines across rotations, and merges the logs of all nodes.
+//! `pkgctl logs` finds the owner's log, selects lines across rotations, knows when each was captured, and merges the logs
+//! of all nodes.
 
 use std::fs;
 
 use crate::support::commands::{expect, run, run_script};
-use crate::support::packages::{cluster, program, start};
+use crate::support::http::get;
+use crate::support::packages::{cluster, program, script, start};
 
 #[lab]
 fn logs_follows_a_package_across_nodes_and_rotations() {
@@ -43,4 +45,52 @@ fn logs_follows_a_package_across_nodes_and_rotations() {
     let partial = run(&bench, "n1", "logs web --all-nodes");
     expect(partial.clone(), 5, "warning: n3: cannot read the log");
     expect(partial, 5, "n2 | serving-from-n2");
+}
+
+#[lab]
+fn output_without_timestamps_is_selected_and_merged_by_its_time_of_capture() {
+    let Some(bench) = cluster(&["n1", "n2"]) else { return };
+    let dir = bench.lab.scratch().display().to_string();
+    // Each node prints the files that appear for it.
+    let printer = format!(
+        "for step in 1 2 3 4; do until [ -e {dir}/$PKG_NODE.$step ]; do sleep 0.02; done; cat {dir}/$PKG_NODE.$step; done\n\
+         exec sleep 1001\n"
+    );
+    let resource = program("printer", &["/bin/sh", &script(&bench, "printer", &printer)]);
+    let everywhere =
+        format!("{resource}on = \"every-node\"\nenvironment = {{ PASSWORD = \"a-rather-long-secret\" }}\n");
+    start(&bench, "web", &(program("main", &["/bin/sleep", "1002"]) + &everywhere));
+    let file =
+        |node: &str| fs::read(bench.lab.place(node).disk.join("var/log/pkgctl/packages/web.log")).unwrap_or_default();
+    let print = |node: &str, step: u32, bytes: &[u8]| {
+        fs::write(format!("{dir}/next"), bytes).unwrap();
+        fs::rename(format!("{dir}/next"), format!("{dir}/{node}.{step}")).unwrap();
+        bench.until("the file has the bytes as they were printed", || file(node).ends_with(bytes));
+    };
+    let logs = |options: &str| bench.ctl("n1", &format!("logs web {options}").split(' ').collect::<Vec<_>>());
+    print("n1", 1, b"first a-rather-long-secret\n");
+    print("n2", 1, b"second\n");
+    print("n1", 2, b"third, ");
+    print("n2", 2, b"2001-01-01T00:00:00.000Z fourth\n");
+    print("n1", 3, b"completed fifth\n");
+    print("n2", 3, b"sixth\n");
+
+    let stamped = logs("--node n2 --timestamps -n 3");
+    let (since, _) = stamped.lines().find_map(|line| line.split_once(" second")).expect(&stamped);
+    let recent = logs(&format!("--all-nodes --since {since}"));
+    let expected = "n2 | second\nn2 | 2001-01-01T00:00:00.000Z fourth\nn1 | third, completed fifth\nn2 | sixth\n";
+    assert_eq!(recent, expected);
+    assert_eq!(logs(&format!("--since {since}")), "third, completed fifth\n");
+    assert!(logs("--node n2 --timestamps").ends_with(&stamped));
+    assert!(logs("--node n2 --timestamps --json").contains(&format!(r#""line":"second","time":"{since}""#)));
+    assert!(logs("-n 2").ends_with("first ********\nthird, completed fifth\n"));
+
+    // A line that spans several responses, and bytes that are not text.
+    let large = [&b"x".repeat(1_500_000)[..], b"\n\xff\x00 binary\nopen"].concat();
+    print("n1", 4, &large);
+    expect(run_script(&bench, "n1", &format!("$PKGCTL logs web --since {since} >{dir}/shown")), 0, "");
+    assert!(
+        fs::read(format!("{dir}/shown")).unwrap() == [&b"third, completed fifth\n"[..], &large[..], b"\n"].concat()
+    );
+    assert_eq!(get(&bench, "n1", "/v1/packages/web/log?tail=100").body, b"\xff\x00 binary\nopen");
 }

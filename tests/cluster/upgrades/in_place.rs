@@ -172,7 +172,18 @@ fn script_daemons_every_node_programs_and_mounts_survive_a_keeper_upgrade() {
     let before = (bench.token(), pids(), mounts());
     assert!(before.1.0.is_some() && before.1.1.is_some() && before.2.is_some(), "{before:?}");
 
+    let log_writers = || {
+        let all = bench.lab.processes("n1").unwrap();
+        all.iter().filter(|process| process.role() == Some("output")).map(|process| process.pid).collect::<Vec<_>>()
+    };
+    let old_writers = log_writers();
+    assert!(!old_writers.is_empty());
+
     upgrade(&bench, "n1", &next_program(&bench), &next_version());
+    bench.until("the new release writes the logs", || {
+        let writers = log_writers();
+        writers.len() == old_writers.len() && writers.iter().all(|writer| !old_writers.contains(writer))
+    });
     let written = lines();
     bench.until("the daemon writes on, into the same log", || lines() > written + 20);
     assert_eq!((bench.token(), pids(), mounts()), before, "all of it is what it was");

@@ -9,7 +9,7 @@ use clap::Parser;
 use futures::future::join_all;
 use serde_json::json;
 
-use self::printer::{Printer, READER_GONE};
+use self::printer::{Format, Printer, READER_GONE};
 use self::select::{Line, Selection, keep_last, merge_by_time};
 use self::since::Since;
 use self::source::{Excerpt, Position, Source};
@@ -55,11 +55,15 @@ pub(in crate::cli) struct LogsOptions {
     /// Merge the logs of all nodes by time [default: the last 100 lines of each]
     #[arg(long, conflicts_with_all = ["node", "follow", "tail"])]
     all_nodes: bool,
+    /// Print before each line when it was captured, in UTC
+    #[arg(short, long)]
+    timestamps: bool,
 }
 
 impl LogsOptions {
     fn selection(&self) -> Selection {
-        Selection { lines: self.lines, since: self.since.map(|since| since.time), is_merged: self.all_nodes }
+        let needs_times = self.all_nodes || self.timestamps;
+        Selection { lines: self.lines, since: self.since.map(|since| since.time), needs_times }
     }
 }
 
@@ -75,13 +79,13 @@ async fn print_log(client: &Client, out: &Out, verb: &Logs, options: &LogsOption
     if let Some(Since { time, assumes_utc: true }) = options.since {
         note(&format!("showing the lines since {} (UTC)", format_timestamp(time)));
     }
-    let mut printer = Printer::new(out.is_json());
+    let mut printer = Printer::new(Format { json: out.is_json(), timestamps: options.timestamps });
     if options.all_nodes {
         return print_all_nodes(client, &mut printer, &verb.package, options.selection()).await;
     }
     let node = choose_node(client, verb).await?;
-    // Offsets are valid only on one node.
-    let client = client.settled();
+    // Offsets are valid only on one node, but any member can read the log of a node that is named.
+    let client = if node.is_some() { client.clone() } else { client.settled() };
     let source = Source { client: &client, package: &verb.package, node: node.as_ref() };
     let (position, gaps) = if options.lines.is_some() || options.since.is_some() {
         print_selection(&source, &mut printer, options.selection(), verb.follow).await?
@@ -153,7 +157,7 @@ impl OwnerNote {
 /// Prints the last `--tail` bytes.
 async fn print_tail(source: &Source<'_>, printer: &mut Printer, verb: &Logs) -> Result<Position, Failed> {
     let mut part = source.tail(verb.tail).await?;
-    printer.chunk(&part.bytes)?;
+    printer.chunk(&part.bytes, &part.times)?;
     if verb.follow {
         return Ok(part.next);
     }
@@ -161,7 +165,7 @@ async fn print_tail(source: &Source<'_>, printer: &mut Printer, verb: &Logs) -> 
     let mut printed = 0;
     while !part.bytes.is_empty() && printed < verb.tail {
         part = source.file_from(part.next.offset).await?;
-        printer.chunk(&part.bytes)?;
+        printer.chunk(&part.bytes, &part.times)?;
         printed += part.bytes.len() as u64;
     }
     printer.end()?;
@@ -178,10 +182,10 @@ async fn print_selection(
     let mut excerpt = source.excerpt(selection).await?;
     let open_line = if will_follow { excerpt.take_open_line() } else { None };
     for line in &excerpt.lines {
-        printer.line(line)?;
+        printer.line(line, b"\n")?;
     }
     if let Some(line) = open_line {
-        printer.chunk(&line.text)?;
+        printer.line(&line, b"")?;
     }
     if excerpt.omits_latest_output {
         note_untimed_output("");
@@ -197,7 +201,7 @@ async fn follow(
 ) -> Result<(), Failed> {
     loop {
         let part = source.wait_for_more(&position).await?;
-        printer.chunk(&part.bytes)?;
+        printer.chunk(&part.bytes, &part.times)?;
         // The log falls silent once the package has left.
         if part.bytes.is_empty() {
             owner_note.update(source).await;

@@ -6,56 +6,94 @@ use serde_json::{Value, json};
 
 use super::select::Line;
 use crate::cli::exit::Failed;
-use crate::engine::package_log::format_timestamp;
+use crate::engine::WallMillis;
+use crate::engine::log_times::{Stretch, prefix, timed_lines};
+use crate::engine::package_log::{format_timestamp, time_of};
 use crate::package::NodeName;
 
 /// The code of a failure to write because the reader has closed the pipe, as `head` does.
 pub(super) const READER_GONE: &str = "reader_gone";
 
+/// How lines are printed.
+#[derive(Clone, Copy)]
+pub(super) struct Format {
+    pub json: bool,
+    pub timestamps: bool,
+}
+
 pub(super) struct Printer {
-    json: bool,
+    format: Format,
     is_terminal: bool,
     /// The incomplete last line, which is buffered only for `--json`.
     partial_line: Vec<u8>,
+    /// Whether the last line has no line feed yet.
+    is_within_line: bool,
+    /// The time of the last line, which also stands for later lines that have none.
+    time: Option<WallMillis>,
     /// The last byte of the previous chunk, which may have ended within a character.
     last_byte: u8,
 }
 
 impl Printer {
-    pub(super) fn new(json: bool) -> Self {
-        Self { json, is_terminal: std::io::stdout().is_terminal(), partial_line: Vec::new(), last_byte: 0 }
+    pub(super) fn new(format: Format) -> Self {
+        let is_terminal = std::io::stdout().is_terminal();
+        Self { format, is_terminal, partial_line: Vec::new(), is_within_line: false, time: None, last_byte: 0 }
     }
 
     /// Prints bytes that may begin or end within a line.
-    pub(super) fn chunk(&mut self, bytes: &[u8]) -> Result<(), Failed> {
-        if self.json {
-            self.partial_line.extend_from_slice(bytes);
-            while let Some(end) = self.partial_line.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.partial_line.drain(..=end).collect();
-                write_json(&json!({"line": String::from_utf8_lossy(&line[..end])}))?;
+    pub(super) fn chunk(&mut self, bytes: &[u8], times: &[Stretch]) -> Result<(), Failed> {
+        let mut text = Vec::new();
+        for line in timed_lines(bytes, times) {
+            self.time = line.time.or_else(|| time_of(line.text)).or(self.time);
+            if self.format.json {
+                self.add_to_json(line.text)?;
+                continue;
             }
-            return Ok(());
+            if self.format.timestamps && !self.is_within_line {
+                text.extend_from_slice(prefix(self.time).as_bytes());
+            }
+            text.extend_from_slice(line.text);
+            self.is_within_line = !line.text.ends_with(b"\n");
         }
-        if self.is_terminal { write(&without_controls(bytes, &mut self.last_byte)) } else { write(bytes) }
+        self.text(&text)
     }
 
-    pub(super) fn line(&mut self, line: &Line) -> Result<(), Failed> {
-        self.chunk(&[&line.text[..], b"\n"].concat())
+    /// Prints a line with `ending`, which is empty if later output continues it.
+    pub(super) fn line(&mut self, line: &Line, ending: &[u8]) -> Result<(), Failed> {
+        let bytes = [&line.text[..], ending].concat();
+        self.chunk(&bytes, &[Stretch { length: bytes.len(), time: line.time }])
     }
 
     /// Prints a line after its node's name, which is padded to `width`.
     pub(super) fn line_of(&mut self, node: &NodeName, width: usize, line: &Line) -> Result<(), Failed> {
-        if self.json {
+        if self.format.json {
             let time = line.time.map(format_timestamp);
             return write_json(&json!({"node": node, "time": time, "line": String::from_utf8_lossy(&line.text)}));
         }
-        let prefix = format!("{:width$} | ", node.as_str());
-        self.chunk(&[prefix.as_bytes(), &line.text[..], b"\n"].concat())
+        let time = if self.format.timestamps { prefix(line.time) } else { String::new() };
+        let start = format!("{:width$} | {time}", node.as_str());
+        self.text(&[start.as_bytes(), &line.text[..], b"\n"].concat())
     }
 
     /// Prints what is still buffered.
     pub(super) fn end(&mut self) -> Result<(), Failed> {
-        if self.partial_line.is_empty() { Ok(()) } else { self.chunk(b"\n") }
+        if self.partial_line.is_empty() { Ok(()) } else { self.add_to_json(b"\n") }
+    }
+
+    /// Adds to the current line, and prints it once it is complete.
+    fn add_to_json(&mut self, text: &[u8]) -> Result<(), Failed> {
+        self.partial_line.extend_from_slice(text);
+        let Some(line) = self.partial_line.strip_suffix(b"\n") else { return Ok(()) };
+        let mut object = json!({"line": String::from_utf8_lossy(line)});
+        if self.format.timestamps {
+            object["time"] = json!(self.time.map(format_timestamp));
+        }
+        self.partial_line.clear();
+        write_json(&object)
+    }
+
+    fn text(&mut self, bytes: &[u8]) -> Result<(), Failed> {
+        if self.is_terminal { write(&without_controls(bytes, &mut self.last_byte)) } else { write(bytes) }
     }
 }
 

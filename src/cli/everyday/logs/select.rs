@@ -1,23 +1,22 @@
 //! Selects the lines for `-n` and `--since` from a log that is read backwards, in bounded memory.
 
-use std::time::UNIX_EPOCH;
-
 use itertools::Itertools;
 
 use crate::engine::WallMillis;
-use crate::engine::package_log::{own_timestamp, timestamp};
+use crate::engine::log_times::{Stretch, timed_lines};
+use crate::engine::package_log::{own_timestamp, time_of};
 
 /// Limits on what is kept of one node's log.
 const LINES_MAX: usize = 200_000;
 const BYTES_MAX: usize = 16 << 20;
-const LINE_MAX_BYTES: usize = 1 << 20;
+const LINE_MAX_BYTES: usize = BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Selection {
     pub lines: Option<usize>,
     pub since: Option<WallMillis>,
-    /// Whether the lines will be merged with others, so that each needs a time.
-    pub is_merged: bool,
+    /// Whether each line needs a time, because it will be merged with others or shown with it.
+    pub needs_times: bool,
 }
 
 impl Selection {
@@ -29,7 +28,7 @@ impl Selection {
 
 #[derive(Debug)]
 pub(super) struct Line {
-    /// The line's own time, or else that of the preceding line.
+    /// When the line was captured. If that is not known, the time with which it begins, or else that of the preceding line.
     pub time: Option<WallMillis>,
     /// Without the line feed.
     pub text: Vec<u8>,
@@ -53,6 +52,8 @@ pub(super) struct Collector {
     selection: Selection,
     /// The end of a line that begins in an earlier chunk.
     fragment: Vec<u8>,
+    /// When the end of that line was captured.
+    fragment_time: Option<WallMillis>,
     has_seen_line_feed: bool,
     /// Newest first.
     lines: Vec<Line>,
@@ -79,16 +80,19 @@ impl Collector {
     }
 
     /// Adds the chunk that precedes all those added so far.
-    pub(super) fn prepend(&mut self, mut chunk: &[u8]) {
-        while !self.is_done {
-            let line_feed = chunk.iter().rposition(|byte| *byte == b'\n');
-            let start = line_feed.map_or(0, |at| at + 1);
-            self.fragment = [&chunk[start..], &self.fragment[..]].concat();
+    pub(super) fn prepend(&mut self, chunk: &[u8], times: &[Stretch]) {
+        for line in timed_lines(chunk, times).into_iter().rev() {
+            let complete = line.text.strip_suffix(b"\n");
+            if complete.is_some() && !self.is_done {
+                self.complete_line();
+                self.has_seen_line_feed = true;
+            }
+            if self.is_done {
+                return;
+            }
+            self.fragment = [complete.unwrap_or(line.text), &self.fragment[..]].concat();
             self.fragment.truncate(LINE_MAX_BYTES);
-            let Some(line_feed) = line_feed else { return };
-            self.complete_line();
-            self.has_seen_line_feed = true;
-            chunk = &chunk[..line_feed];
+            self.fragment_time = self.fragment_time.or(line.time);
         }
     }
 
@@ -115,12 +119,13 @@ impl Collector {
 
     fn complete_line(&mut self) {
         let text = std::mem::take(&mut self.fragment);
+        let captured = self.fragment_time.take();
         let is_open = !self.has_seen_line_feed;
         if is_open && text.is_empty() {
             return;
         }
-        let time = time_of(&text);
-        let is_from_agent = own_timestamp(&text).is_some();
+        let time = captured.or_else(|| time_of(&text));
+        let is_from_pkgctl = captured.is_some() || own_timestamp(&text).is_some();
         self.ends_with_timestamp.get_or_insert(time.is_some());
         if self.has_room() {
             self.bytes += text.len();
@@ -131,11 +136,11 @@ impl Collector {
         if time.is_some() {
             self.first_time = time;
             self.assign_time(time);
-            // A program may print any time, so only an agent's line proves that the rest is older.
-            let is_past_since = is_from_agent && !self.selection.admits(time);
+            // A program may print any time, so only one from pkgctl proves that the rest is older.
+            let is_past_since = is_from_pkgctl && !self.selection.admits(time);
             self.is_done = is_past_since || self.has_overflowed;
         } else {
-            let needs_time = self.selection.is_merged || self.selection.since.is_some();
+            let needs_time = self.selection.needs_times || self.selection.since.is_some();
             self.is_done = self.has_overflowed && !needs_time;
         }
     }
@@ -158,12 +163,6 @@ impl Collector {
     }
 }
 
-/// The time with which a line begins, in the log's format.
-fn time_of(line: &[u8]) -> Option<WallMillis> {
-    let time = humantime::parse_rfc3339(std::str::from_utf8(timestamp(line)?).ok()?).ok()?;
-    u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(WallMillis)
-}
-
 /// Merges two logs. Each keeps its order, even if its clock was set back.
 pub(super) fn merge_by_time<T>(first: Vec<T>, second: Vec<T>, time: impl Fn(&T) -> Option<WallMillis>) -> Vec<T> {
     first.into_iter().merge_by(second, |left, right| time(left) <= time(right)).collect()
@@ -183,7 +182,7 @@ mod tests {
 
     fn select(log: &str, chunk_bytes: usize, selection: Selection) -> Selected {
         let mut collector = Collector::new(selection);
-        log.as_bytes().rchunks(chunk_bytes).for_each(|chunk| collector.prepend(chunk));
+        log.as_bytes().rchunks(chunk_bytes).for_each(|chunk| collector.prepend(chunk, &[]));
         collector.finish()
     }
 
@@ -198,7 +197,7 @@ mod tests {
     #[test]
     fn the_last_lines_take_their_time_from_a_line_that_is_not_selected() {
         for chunk_bytes in 1..=LOG.len() {
-            let selected = select(LOG, chunk_bytes, Selection { lines: Some(2), since: None, is_merged: true });
+            let selected = select(LOG, chunk_bytes, Selection { lines: Some(2), since: None, needs_times: true });
             assert_eq!(texts(&selected), ["", "c"]);
             assert!(selected.lines.iter().all(|line| line.time == Some(WallMillis(3000))));
             assert!(selected.lines[1].is_open && !selected.lines[0].is_open && selected.gaps.is_empty());
@@ -223,6 +222,17 @@ mod tests {
     fn an_old_time_in_program_output_does_not_end_the_search() {
         let log = "1970-01-01T00:00:03.000Z pkgctl: three\n1970-01-01T00:00:01.000Z replayed\n";
         assert_eq!(texts(&select(log, 7, since(2000))), ["1970-01-01T00:00:03.000Z pkgctl: three"]);
+    }
+
+    #[test]
+    fn the_time_of_capture_overrides_what_a_line_says_and_ends_the_search() {
+        let at = |millis, length| [Stretch { length, time: Some(WallMillis(millis)) }];
+        let mut collector = Collector::new(since(5000));
+        collector.prepend(b"replayed\n", &at(6000, 9));
+        collector.prepend(b"1970-01-01T00:00:01.000Z ", &at(4000, 25));
+        collector.prepend(b"older\nold\n", &at(4000, 10));
+        assert!(collector.is_done());
+        assert_eq!(texts(&collector.finish()), ["1970-01-01T00:00:01.000Z replayed"]);
     }
 
     #[test]

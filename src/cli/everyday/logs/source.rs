@@ -7,6 +7,7 @@ use crate::api::route::Route;
 use crate::api::routes::{NEXT_CURSOR, NEXT_OFFSET};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
+use crate::engine::log_times::{Stretch, TIMESTAMPS_HEADER, unstamp};
 use crate::engine::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES};
 use crate::package::{NodeName, PackageName};
 
@@ -32,6 +33,7 @@ pub(super) struct Position {
 /// One response.
 pub(super) struct Part {
     pub bytes: Vec<u8>,
+    pub times: Vec<Stretch>,
     pub next: Position,
 }
 
@@ -81,13 +83,13 @@ impl Source<'_> {
         let mut gaps = Vec::new();
         let length = self.length().await?;
         let journal = self.journal(length, &mut gaps).await?;
-        selection.is_merged |= !journal.bytes.is_empty();
+        selection.needs_times |= !journal.bytes.is_empty();
 
         let (file, offset) = self.select_from_files(length, selection, &mut gaps).await?;
         gaps.extend(file.gaps);
 
-        let mut entries = Collector::new(Selection { lines: None, since: None, is_merged: true });
-        entries.prepend(&journal.bytes);
+        let mut entries = Collector::new(Selection { lines: None, since: None, needs_times: true });
+        entries.prepend(&journal.bytes, &[]);
         let mut entries = entries.finish().lines;
         let oldest_entry = entries.first().and_then(|entry| entry.time);
         entries.retain(|entry| selection.admits(entry.time));
@@ -165,7 +167,7 @@ impl Source<'_> {
                 return Ok((collector.finish(), end));
             }
             collector = Collector::new(selection);
-            collector.prepend(&tail.bytes);
+            collector.prepend(&tail.bytes, &tail.times);
             end = tail.next.offset;
         }
         if !collector.is_done() {
@@ -185,13 +187,13 @@ impl Source<'_> {
         if last.next.offset < end {
             return Err(rotated_meanwhile());
         }
-        collector.prepend(&last.bytes);
+        collector.prepend(&last.bytes, &last.times);
         while offset > start && !collector.is_done() {
             let part = self.file_from(offset - CHUNK_MAX_BYTES).await?;
             if part.next.offset != offset {
                 return Err(rotated_meanwhile());
             }
-            collector.prepend(&part.bytes);
+            collector.prepend(&part.bytes, &part.times);
             offset -= CHUNK_MAX_BYTES;
         }
         Ok(last.next.offset)
@@ -203,12 +205,16 @@ impl Source<'_> {
 
     async fn get(&self, query: &str) -> Result<Part, Failed> {
         let node = self.node.map_or_default(|node| format!("&node={node}"));
-        let answer = self.client.get_raw(Route::PackageLog.of(self.package).query(&format!("{query}{node}"))).await?;
+        let target = Route::PackageLog.of(self.package).query(&format!("{query}{node}&timestamps=true"));
+        let answer = self.client.get_raw(target).await?;
         let Some(offset) = answer.header(NEXT_OFFSET).and_then(|text| text.parse().ok()) else {
             return Err(Failed::outcome("the agent's response does not include the next log offset".to_owned()));
         };
         let cursor = answer.header(NEXT_CURSOR).map(str::to_owned);
-        Ok(Part { bytes: Vec::from(&answer.body[..]), next: Position { offset, cursor } })
+        // An older agent ignores the request for timestamps.
+        let is_stamped = answer.header(TIMESTAMPS_HEADER).is_some();
+        let (bytes, times) = if is_stamped { unstamp(&answer.body) } else { (answer.body, Vec::new()) };
+        Ok(Part { bytes, times, next: Position { offset, cursor } })
     }
 }
 
