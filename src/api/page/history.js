@@ -15,6 +15,12 @@ const DAY_MS = 24 * 60 * 60 * 1000;
 const SHOWN_MAX = 200;
 /** Maximum number of incidents fetched. One row can stand for an incident of every package. */
 const FETCHED_MAX = 5_000;
+/** What a promotion meant for the data, as `pkgctl history ID` says it. */
+const WRITES = {
+  kept: "No acknowledged write was lost, because the promoted copy was in sync.",
+  may_be_lost: "The latest writes may be lost, because replication is asynchronous.",
+  lost: "Acknowledged writes were lost, because the promoted copy lacked them.",
+};
 
 /**
  * The latest incidents, the newest first.
@@ -56,11 +62,22 @@ export async function showAll(panel, overview) {
   fill(
     panel,
     h("h2", { tabindex: "-1" }, "Incidents in the last 7 days"),
+    await gaps(),
     groups.length === 0 && h("p", {}, "No incidents in the last 7 days."),
     h("ol", { class: "incidents" }, rows),
     (groups.length > SHOWN_MAX || all.length === FETCHED_MAX) && h("p", {}, prose(more)),
     await auditTrail(),
   );
+}
+
+/** A note for each period of the last week for which this node may lack events. An agent of 0.7.0 does not know them. */
+async function gaps() {
+  /** @type {{since?: number, until: number}[]} */
+  const all = await get(`v1/history/gaps?last_ms=${7 * DAY_MS}`).catch(() => []);
+  return all.map(({ since, until }) => {
+    const period = since === undefined ? ["before ", when(until)] : ["from ", when(since), " to ", when(until)];
+    return h("p", {}, "The history of this node has a gap: events ", period, " may be missing. Other nodes have them.");
+  });
 }
 
 /**
@@ -135,6 +152,7 @@ function incidentRow(incident, title, below) {
     { "data-key": `${id} ${incident.package}` },
     h("summary", {}, h("span", {}, h("b", {}, title), " ", way), h("span", { class: "took" }, took), below),
     h("p", {}, prose(incident.why), " ", h("small", {}, prose(`(by ${incident.by}; \`pkgctl history ${id}\`)`))),
+    incident.writes && h("p", {}, WRITES[incident.writes]),
     phaseBars(incident),
   );
 }

@@ -38,7 +38,8 @@ export function phaseBars(incident) {
  * @param {number} end
  */
 function phaseRow(phase, end) {
-  const what = [phase.resource, PHASES[phase.what] ?? plain(phase.what)].filter(Boolean).join(" ");
+  const label = phase.what === "silence" && !phase.node && phase.why ? "no quorum" : PHASES[phase.what];
+  const what = [phase.resource, label ?? plain(phase.what)].filter(Boolean).join(" ");
   return h(
     "tr",
     {},

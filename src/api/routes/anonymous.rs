@@ -9,9 +9,11 @@ use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
 use regex_lite::{Captures, Regex};
 use serde_json::Value;
 
+use super::permits::WholeValues;
 use crate::api::failure::ApiError;
 use crate::engine::marker::Author;
 
@@ -37,6 +39,10 @@ pub(super) async fn anonymize(response: Response) -> Response {
         return response;
     }
     let (mut parts, body) = response.into_parts();
+    if parts.extensions.get::<WholeValues>().is_some() {
+        let chunks = body.into_data_stream().map(|chunk| anonymize_items(&chunk?).map_err(axum::Error::new));
+        return Response::from_parts(parts, Body::from_stream(chunks));
+    }
     let whole = to_bytes(body, usize::MAX).await.ok();
     let Some(mut document) = whole.and_then(|whole| serde_json::from_slice::<Value>(&whole).ok()) else {
         return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the response was truncated")
@@ -45,6 +51,17 @@ pub(super) async fn anonymize(response: Response) -> Response {
     remove_names(&mut document);
     parts.headers.remove(CONTENT_LENGTH);
     Response::from_parts(parts, Body::from(document.to_string()))
+}
+
+/// Anonymizes one chunk of a streamed array.
+fn anonymize_items(chunk: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let Some((&first @ (b'[' | b','), items)) = chunk.split_first() else { return Ok(chunk.to_vec()) };
+    let mut array: Value = serde_json::from_slice(&[b"[", items, b"]"].concat())?;
+    remove_names(&mut array);
+    let mut text = serde_json::to_vec(&array)?;
+    text[0] = first;
+    text.pop();
+    Ok(text)
 }
 
 fn remove_names(value: &mut Value) {
@@ -118,5 +135,14 @@ mod tests {
         let mut resource = json!({"kind": "program", "environment": {"PASSWORD": "***"}, "check": check});
         remove_names(&mut resource);
         assert_eq!(resource, json!({"kind": "program", "check": {"question": {"request": {}}}}));
+    }
+
+    #[tokio::test]
+    async fn a_streamed_array_names_no_user() {
+        let chunks = [r#"[{"by":"root"},{"by":"agent@n1"}"#, "", r#",{"why":"moved by user 7"}"#, "]"];
+        let body = Body::from_stream(futures::stream::iter(chunks.map(Ok::<_, axum::Error>)));
+        let response = ([(CONTENT_TYPE, "application/json")], axum::Extension(WholeValues), body).into_response();
+        let text = to_bytes(anonymize(response).await.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(text, r#"[{"by":"a user"},{"by":"agent@n1"},{"why":"moved by a user"}]"#);
     }
 }

@@ -68,7 +68,7 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
     ApiError::new(StatusCode::FORBIDDEN, "not_permitted", text).into_response()
 }
 
-/// Marks a streamed response in which no JSON string spans two chunks.
+/// Marks a streamed JSON array. Each chunk is empty, the closing bracket, or a `[` or `,` followed by whole items.
 #[derive(Clone, Copy)]
 pub(super) struct WholeValues;
 
