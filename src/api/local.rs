@@ -74,8 +74,10 @@ impl LocalFacts {
     /// Corrects the view of a package that `node`, this one, owns without a keeper. If the session cannot expire, as in a pair, the
     /// state still shows the package as running.
     pub(crate) fn correct(&self, node: &NodeName, mut view: PackageView) -> PackageView {
-        if self.is_keeper_lost && view.state == StateWord::Running && view.owner.as_ref() == Some(node) {
-            view.unreached = true;
+        let is_running = view.state == StateWord::Running;
+        if self.is_keeper_lost && (is_running || view.still_serving) && view.owner.as_ref() == Some(node) {
+            view.unreached = is_running;
+            view.still_serving = false;
             view.reason =
                 format!("{node} cannot serve clients: its keeper does not respond, and its lease has expired");
         }

@@ -40,10 +40,10 @@ pub(crate) use self::model::changed;
 pub use self::model::{command, level, rejected, state};
 pub(crate) use self::network::{connections, steering};
 pub use self::network::{interfaces, links};
-pub(crate) use self::reporting::{drift, log_times, marker, package_log, serving, standby};
 pub use self::reporting::{
-    event, incident, ledger, notice, outage, outcome, output, reason, recent, recovery, scan, view,
+    check_warning, event, incident, ledger, notice, outage, outcome, output, reason, recent, recovery, scan, view,
 };
+pub(crate) use self::reporting::{drift, log_times, marker, package_log, serving, standby};
 pub(crate) use self::scheduling::switchover;
 pub use self::scheduling::{dependencies, forecast, maintenance, occupancy, placement, planner, preflight, retry};
 

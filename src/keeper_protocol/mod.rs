@@ -309,6 +309,9 @@ pub struct LeaseView {
     /// network.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub apart: BTreeMap<NodeId, Millis>,
+    /// The other voters that have recently answered this keeper's renewals.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub answering: Vec<NodeId>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]

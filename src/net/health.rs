@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::{Duration, UNIX_EPOCH};
 
 use reqwest::header::{CONNECTION, HOST, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
@@ -21,6 +22,7 @@ const BODY_MAX_BYTES: usize = 1 << 20;
 /// Later than ACME clients renew a certificate, so a warning means that the renewal has failed.
 const EXPIRY_WARNING: Duration = Duration::from_hours(14 * 24);
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
+const TICK: Duration = Duration::from_millis(50);
 
 /// Checks that `address` accepts a connection.
 pub async fn tcp(address: SocketAddr, within: Duration) -> Result<(), String> {
@@ -61,8 +63,22 @@ pub(crate) async fn request(
         }
         Ok(())
     };
-    let result = timeout(within, exchange).await;
-    result.unwrap_or_else(|_| Err(format!("{origin} {late} within {}", Millis::from(within))))
+    let result = timeout_without_stalls(within, exchange).await;
+    result.unwrap_or_else(|| Err(format!("{origin} {late} within {}", Millis::from(within))))
+}
+
+/// A timeout that a stall of this process extends. It is counted in ticks, and a stall takes only one of them.
+async fn timeout_without_stalls<T>(within: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    let mut left = within;
+    while !left.is_zero() {
+        let tick = left.min(TICK);
+        if let Ok(result) = timeout(tick, work.as_mut()).await {
+            return Some(result);
+        }
+        left = left.saturating_sub(tick);
+    }
+    None
 }
 
 /// Warns of server certificates whose expiry is about to fail a check. Neither a restart nor a failover would help then.
@@ -149,17 +165,17 @@ fn describe(address: SocketAddr, origin: &str, error: reqwest::Error) -> String 
 }
 
 async fn connect(address: SocketAddr, within: Duration) -> Result<TcpStream, String> {
-    match timeout(within, TcpStream::connect(address)).await {
+    match timeout_without_stalls(within, TcpStream::connect(address)).await {
         // A connection to an unused local port in the ephemeral range can connect to itself.
-        Ok(Ok(stream)) if stream.local_addr().ok() == Some(address) => {
+        Some(Ok(stream)) if stream.local_addr().ok() == Some(address) => {
             Err(format!("nothing is listening on {address}"))
         }
-        Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+        Some(Ok(stream)) => Ok(stream),
+        Some(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
             Err(format!("nothing is listening on {address}"))
         }
-        Ok(Err(error)) => Err(format!("{address} cannot be reached: {error}")),
-        Err(_) => Err(format!("{address} did not respond within {}", Millis::from(within))),
+        Some(Err(error)) => Err(format!("{address} cannot be reached: {error}")),
+        None => Err(format!("{address} did not respond within {}", Millis::from(within))),
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::driver::log;
-use crate::engine::replication::{Binding, Details, Guidance, Observation, Orders, Role};
+use crate::engine::replication::{Binding, Details, FailedChecks, Guidance, Observation, Orders, Role};
 use crate::engine::{Token, codec};
 use crate::host::clock::boot_now;
 use crate::host::packets::{PacketListener, Packets, Wait, watched};
@@ -82,6 +82,17 @@ impl Shared {
     /// Changes the observation.
     pub(super) fn observe(&self, change: impl FnOnce(&mut Observation)) {
         self.seen.send_modify(change);
+    }
+
+    /// Tells the agent that the health check has failed `count` times in a row.
+    pub(super) fn report_failed_check(&self, count: u32, why: &impl ToString) {
+        let limit = self.check.borrow().as_ref().map_or(count, |check| check.failures);
+        let failed = FailedChecks { count: count.min(limit), why: why.to_string() };
+        self.observe(|seen| seen.failed_checks = Some(failed));
+    }
+
+    pub(super) fn report_passed_check(&self) {
+        self.seen.send_if_modified(|seen| seen.failed_checks.take().is_some());
     }
 
     /// Unties the copy, which must accept no writes, and lets the anchor exit. A `failure` causes a failover.

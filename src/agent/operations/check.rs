@@ -1,18 +1,18 @@
-//! Runs health checks. A check that fails while this machine is stalled is inconclusive and does not count.
+//! Runs health checks. The time for which the agent or its machine is stalled does not count against a check.
+//!
+//! The timeout of a TCP or HTTP check stands still during a stall (`net::health`). The keeper enforces that of a command, which is
+//! therefore repeated with a longer one.
 
-use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{Either, select};
 use openraft::AsyncRuntime;
 
 use super::KeeperHost;
 use crate::agent::platform::Platform;
 use crate::engine::supervisor::Finding;
 use crate::package::kind::Hold;
-use crate::package::{Check, Question, Thing};
+use crate::package::{Check, Millis, Question, Thing};
 use crate::resource::check::Unwell;
 use crate::resource::{Target, check};
 
@@ -20,6 +20,8 @@ use crate::resource::{Target, check};
 const TICK: Duration = Duration::from_millis(50);
 /// A tick that is late by more than this indicates a stall.
 const STALL_THRESHOLD: Duration = Duration::from_millis(250);
+/// A repeated check gets this multiple of the first attempt's stalls as extra time, because it may meet more of them.
+const EXTENSION_FACTOR: u32 = 3;
 
 /// A check that has timed out is killed, and has exited, within this time.
 const KILLED_WITHIN: Duration = Duration::from_millis(500);
@@ -58,7 +60,7 @@ pub(crate) async fn routine_finding<P: Platform>(
 async fn skip<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check, why: &str) -> Finding {
     keeper_host.platform.log_line(&target.package, &format!("{}: check skipped: {why}", target.resource.name));
     P::Rt::sleep(check.every.duration()).await;
-    Finding::Unknown
+    Finding::Unknown { why: format!("it was skipped: {why}") }
 }
 
 /// Runs the resource's health check once.
@@ -81,30 +83,18 @@ pub(crate) async fn finding<P: Platform>(
         return skip(keeper_host, target, check, &why.to_string()).await;
     }
     let inspector = keeper_host.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
-    let has_stalled = AtomicBool::new(false);
-    let seen = {
-        let asked = async {
-            if target.resource.is_replicated() && check.question == Question::Own {
-                Ok(keeper_host.check_replica(target).await?)
-            } else {
-                ask_within_timeout(keeper_host, target, check).await
-            }
-        };
-        // The end of the leash ends the other checks.
-        let is_on_host = matches!(check.question, Question::HostCommand(_))
-            || (matches!(check.question, Question::Command(_)) && target.resource.kind.hold().unit().is_some());
-        let asked = pin!(async {
-            if is_on_host {
-                return keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await;
-            }
-            Some(asked.await)
-        });
-        match select(asked, pin!(detect_stalls(&keeper_host.platform, &has_stalled))).await {
-            Either::Left((Some(seen), _)) => seen,
-            Either::Left((None, _)) => return Finding::Unknown,
-            Either::Right((never, _)) => match never {},
-        }
+    // The end of the leash ends the other checks.
+    let is_on_host = matches!(check.question, Question::HostCommand(_))
+        || (matches!(check.question, Question::Command(_)) && target.resource.kind.hold().unit().is_some());
+    let asked = pin!(ask_despite_stalls(keeper_host, target, check));
+    let attempt = if is_on_host {
+        keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await
+    } else {
+        Some(asked.await)
     };
+    let Some(attempt) = attempt else { return Finding::Unknown { why: "a stop has interrupted it".to_owned() } };
+    let is_conclusive = attempt.is_conclusive(check);
+    let seen = attempt.result;
     if seen.is_ok()
         && let Some((instances, began_us)) = inspector
     {
@@ -117,10 +107,12 @@ pub(crate) async fn finding<P: Platform>(
             if target.place().is_leased() {
                 Finding::Gone { why }
             } else {
-                Finding::Unknown
+                Finding::Unknown { why }
             }
         }
-        Err(_) if has_stalled.load(Ordering::Relaxed) => Finding::Unknown,
+        Err(_) if !is_conclusive => {
+            Finding::Unknown { why: "the agent or its machine keeps stalling during the check".to_owned() }
+        }
         Err(Unwell { why, is_gone: true }) => Finding::Gone { why },
         Err(Unwell { why, .. }) if has_stopped_unnoticed(keeper_host, target).await => Finding::Gone { why },
         Err(Unwell { why, is_gone: false }) => match keeper_host.platform.pressure() {
@@ -138,14 +130,62 @@ fn replica_failure<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) ->
     keeper_host.platform.replica_failure(&target.package)
 }
 
-/// A command that has timed out is normally reported once it has exited. One that waits for a hung disk cannot be killed, and must
-/// fail all the same. It is not started again while it lives (`host::killed`), and keeps its resource from being released (rule 20).
-async fn ask_within_timeout<P: Platform>(
-    keeper_host: &KeeperHost<P>,
-    target: &Target,
-    check: &Check,
-) -> Result<(), Unwell> {
+/// One run of a check.
+struct Attempt {
+    result: Result<(), Unwell>,
+    took: Duration,
+    /// The part of `took` for which this process was stalled.
+    stalled: Duration,
+}
+
+impl Attempt {
+    /// A failure counts unless a stall may have caused it. Stalls are measured in ticks, so a tenth of the timeout may be missing.
+    fn is_conclusive(&self, check: &Check) -> bool {
+        let had_its_time = self.took.saturating_sub(self.stalled) >= check.timeout.duration() * 9 / 10;
+        self.result.is_ok() || self.stalled.is_zero() || had_its_time
+    }
+}
+
+async fn ask_despite_stalls<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check) -> Attempt {
+    let first = attempt(keeper_host, target, check).await;
+    if first.is_conclusive(check) {
+        return first;
+    }
+    let timeout = check.timeout.duration();
+    let extended = Millis::from(timeout + (first.stalled * EXTENSION_FACTOR).min(timeout));
+    attempt(keeper_host, target, &Check { timeout: extended, ..check.clone() }).await
+}
+
+/// Runs the check, and measures the stalls of this process meanwhile.
+async fn attempt<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check) -> Attempt {
+    let platform = &keeper_host.platform;
+    let mut asked = pin!(ask(keeper_host, target, check));
+    let began = platform.now();
+    let mut stalled = Duration::ZERO;
+    loop {
+        let before = platform.now();
+        let answer = P::Rt::timeout(TICK, asked.as_mut()).await;
+        let late = platform.now().since(before).saturating_sub(TICK);
+        if late > STALL_THRESHOLD {
+            stalled += late;
+        }
+        if let Ok(result) = answer {
+            return Attempt { result, took: platform.now().since(began), stalled };
+        }
+    }
+}
+
+async fn ask<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check) -> Result<(), Unwell> {
+    if target.resource.is_replicated() && check.question == Question::Own {
+        return Ok(keeper_host.check_replica(target).await?);
+    }
     let asked = check::ask(keeper_host, target, check);
+    if matches!(check.question, Question::Tcp(_) | Question::Http(_) | Question::Request(_)) {
+        return asked.await;
+    }
+    // A command that has timed out is normally reported once it has exited. One that waits for a hung disk cannot be killed, and
+    // must fail all the same. It is not started again while it lives (`host::killed`), and keeps its resource from being released
+    // (rule 20).
     let answer = P::Rt::timeout(check.timeout.duration() + KILLED_WITHIN, asked).await;
     answer.unwrap_or_else(|_| Err(format!("the check timed out after {}, and has not exited", check.timeout).into()))
 }
@@ -160,15 +200,4 @@ async fn has_stopped_unnoticed<P: Platform>(keeper_host: &KeeperHost<P>, target:
     P::Rt::sleep(EXIT_REPORTED_WITHIN).await;
     keeper_host.platform.is_unit_stopped(unit, EXIT_REPORTED_WITHIN).await
         && keeper_host.ops.pid(&target.place()) == leash
-}
-
-/// Sets the flag if this process stalls.
-async fn detect_stalls<P: Platform>(platform: &P, has_stalled: &AtomicBool) -> Infallible {
-    loop {
-        let before = platform.now();
-        P::Rt::sleep(TICK).await;
-        if platform.now().since(before) > TICK + STALL_THRESHOLD {
-            has_stalled.store(true, Ordering::Relaxed);
-        }
-    }
 }

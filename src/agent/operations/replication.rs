@@ -13,7 +13,7 @@ use crate::agent::platform::Platform;
 use crate::engine::command::Entry;
 use crate::engine::marker::Author;
 use crate::engine::replication::{
-    Change, Details, Group, Monitor, Observation, Orders, ServerSearch, controller_orders,
+    Change, Details, FailedChecks, Group, Monitor, Observation, Orders, ServerSearch, controller_orders,
 };
 use crate::engine::{Command, Feature, LogIndex, NodeId, Reply, SessionId, State, Token};
 use crate::package::{PackageName, ResourceName};
@@ -29,11 +29,12 @@ pub(crate) fn copy_place(package: &PackageName, resource: &ResourceName) -> Plac
     Place { package: package.clone(), resource: resource.clone(), token: Token::NONE, session: SessionId::NONE }
 }
 
-/// Runs until the controller has exited.
+/// Runs until the controller has exited. `report_check` receives each change in the results of the controller's own health check.
 pub(crate) async fn monitor<P: Platform>(
     keeper_host: &KeeperHost<P>,
     consensus: &Consensus<P::Rt, P::Peers>,
     place: &Place,
+    report_check: impl Fn(Option<FailedChecks>),
 ) {
     let platform = &keeper_host.platform;
     let package = &place.package;
@@ -42,6 +43,7 @@ pub(crate) async fn monitor<P: Platform>(
     let mut known = None::<Observation>;
     let mut is_unit_masked = false;
     let mut needs_search = false;
+    let mut failed_checks = None;
     let current = || consensus.read(|state| controller_orders(state, package, me));
     while let (Some(pid), Some(orders)) = (keeper_host.ops.pid(place), current()) {
         // The unit would restart a server that the controller stops, so this precedes the orders.
@@ -72,6 +74,10 @@ pub(crate) async fn monitor<P: Platform>(
             Either::Right(_) => continue,
         };
         needs_search = seen.needs_search;
+        if failed_checks != seen.failed_checks {
+            failed_checks.clone_from(&seen.failed_checks);
+            report_check(failed_checks.clone());
+        }
         let now = platform.now();
         let password = || platform.datagram_key().into();
         let (commands, by) = consensus.read(|state| {

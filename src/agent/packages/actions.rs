@@ -141,8 +141,11 @@ impl<P: Platform> LocalPackages<P> {
             && runner.supervisor.up().iter().any(|(name, _)| *name == place.resource)
             && self.cx.keeper_host.ops.pid(&place).is_some()
         {
+            let part = every_node.clone();
             self.cx.run(Task::Package("replica", package.clone()), |cx| async move {
-                monitor(&cx.keeper_host, &cx.consensus, &place).await;
+                let report_check =
+                    |failed| cx.send(Event::Package(PackageEvent::ControllerChecked { part: part.clone(), failed }));
+                monitor(&cx.keeper_host, &cx.consensus, &place, report_check).await;
                 false
             });
         }

@@ -2,13 +2,15 @@
 //!
 //! - `duties`: what each supervisor must do. `adoption`: resources that were running before the agent or its connection.
 //! - `runner`: steps the supervisors. `actions`: executes their actions. `unit_events`: their questions to systemd.
-//! - `reports`, `everywhere`, `rollout`, `owed_stops`: progress for the log. `live`: progress without a leader.
+//! - `reports`, `everywhere`, `rollout`, `owed_stops`, `restarts`, `check_warnings`: progress for the log.
+//! - `live`: progress without a leader.
 //! - `handovers`: packages that other nodes release gracefully. `hooks`: the roles of a node that is not the owner.
 //! - `containment`: inspections of running resources. `readiness`: periodic checks that this node could start its packages.
 //! - `units`: binds systemd services to their leases in advance.
 
 mod actions;
 mod adoption;
+mod check_warnings;
 mod containment;
 mod duties;
 mod everywhere;
@@ -43,6 +45,7 @@ use super::schedule::{Task, Timer};
 use crate::engine::changed::Changed;
 use crate::engine::lane::Lane;
 use crate::engine::recovery::PendingKill;
+use crate::engine::replication::FailedChecks;
 use crate::engine::supervisor::{Ended, Finding, Input, Settled};
 use crate::engine::{LogIndex, SessionId, Token, VoterTime};
 use crate::keeper_protocol::Exit;
@@ -66,6 +69,8 @@ pub(crate) enum PackageEvent {
     Opened { part: Part, resource: ResourceName, token: Token, settled: Settled },
     /// A health check has finished.
     Checked { part: Part, resource: ResourceName, token: Token, finding: Finding },
+    /// The check that a copy's controller runs has failed, or passes again.
+    ControllerChecked { part: Part, failed: Option<FailedChecks> },
     /// systemd has answered a query about a resource's unit.
     Unit(UnitEvent),
     /// The time is known at which an unhealthy resource that is being stopped will be killed.
@@ -189,8 +194,11 @@ impl<P: Platform> LocalPackages<P> {
             self.advance_rollout(part);
         }
         self.report_restarts(&parts, pass.now);
+        self.report_check_warnings(&parts, pass.now);
         let supervisors = parts.iter().filter_map(|part| self.runners.get(part)).map(|runner| &runner.supervisor);
-        let deadline = supervisors.flat_map(|it| [it.wake(), it.restart_counts_change_at(pass.now)]).flatten().min();
+        let times = supervisors
+            .flat_map(|it| [it.wake(), it.restart_counts_change_at(pass.now), it.check_warnings_change_at(pass.now)]);
+        let deadline = times.flatten().min();
         self.cx.schedule().set(Timer::Package(package.clone()), deadline);
     }
 
@@ -214,6 +222,12 @@ impl<P: Platform> LocalPackages<P> {
             PackageEvent::Checked { part, resource, token, finding } => {
                 self.log_finding(&part, &resource, &finding);
                 self.send_input(&part, Input::Checked { resource, token, finding });
+            }
+            PackageEvent::ControllerChecked { part, failed } => {
+                let now = self.cx.now();
+                if let Some(runner) = self.runner_mut(&part) {
+                    runner.supervisor.controller_checked(failed.as_ref(), now);
+                }
             }
             PackageEvent::Unit(event) => self.unit_event(event),
             PackageEvent::KillTime { part, kill } => {

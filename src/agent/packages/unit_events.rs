@@ -37,7 +37,7 @@ impl<P: Platform> LocalPackages<P> {
             let inspector = cx.platform.inspector();
             let began_us = inspector.map_or(0, Inspector::now_us);
             let finding = if awaits_upgrade {
-                Finding::Unknown
+                Finding::Unknown { why: "the unit is being upgraded".to_owned() }
             } else if is_awaited {
                 check::finding(&cx.keeper_host, &target, knows_commands).await
             } else {

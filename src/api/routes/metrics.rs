@@ -23,6 +23,7 @@ use crate::api::types::NodeStatus;
 use crate::api::types::overview::Overview;
 use crate::blocking;
 use crate::engine::State as ClusterState;
+use crate::engine::check_warning::CheckProblem;
 use crate::engine::placement::readiness::{ReadinessView, Verdict, verdicts};
 use crate::engine::replication::{ReplicaStatus, ReplicaView, Role, replicas};
 use crate::engine::view::StateWord;
@@ -71,6 +72,7 @@ pub async fn metrics<D: Backend>(
                 register_replicas(&mut all, &backend.read(replicas));
                 register_readiness(&mut all, &backend.read(verdicts));
                 backend.read(|state| register_planned_work(&mut all, state));
+                backend.read(|state| register_checks(&mut all, state));
             }
             all
         }
@@ -214,6 +216,28 @@ fn register_planned_work(all: &mut Registry, state: &ClusterState) {
     all.register("node_drained", "Whether the node is drained", drained);
 }
 
+fn register_checks(all: &mut Registry, state: &ClusterState) {
+    let [failed, overdue] = [(); 2].map(|()| Gauges::default());
+    for (name, entry) in &state.packages {
+        let mut most_failures = 0;
+        let mut is_overdue = false;
+        for (_, warning) in state.current_check_warnings(entry) {
+            match warning.problem {
+                CheckProblem::Failed { count, .. } | CheckProblem::Intermittent { count, .. } => {
+                    most_failures = most_failures.max(count);
+                }
+                CheckProblem::Overdue => is_overdue = true,
+            }
+        }
+        let labels = vec![("package", name.to_string())];
+        failed.get_or_create(&labels).set(i64::from(most_failures));
+        overdue.get_or_create(&labels).set(i64::from(is_overdue));
+    }
+    let help = "Most consecutive failed health checks of a resource that still counts as healthy";
+    all.register("package_check_failures", help, failed);
+    all.register("package_check_overdue", "Whether a health check has had no result for three intervals", overdue);
+}
+
 fn register_readiness(all: &mut Registry, verdicts: &[ReadinessView]) {
     let gauges = Gauges::default();
     for one in verdicts {
@@ -263,7 +287,7 @@ fn exporter(overview: &Overview) -> Registry {
     }
     for package in &overview.packages {
         let (status, role) = match package.state {
-            StateWord::Running if !package.missed => ("active", "started"),
+            StateWord::Running | StateWord::Moving if !package.missed => ("active", "started"),
             StateWord::Halted => ("active", "stopped"),
             _ => ("failed", "started"),
         };

@@ -75,9 +75,12 @@ pub(crate) enum FindingKind {
     AddressConflict,
     Agent,
     Certificate,
+    CheckFailed,
+    CheckOverdue,
     ClusterChange,
     Containment,
     Degraded,
+    Disabled,
     Drained,
     FailedStandby,
     FailoverOff,
@@ -134,7 +137,9 @@ impl FindingKind {
         match self {
             Self::AddressConflict | Self::SplitBrain | Self::Stale | Self::Unavailable => Severity::Critical,
             // A manual takeover is the operator's choice, and would hide every other warning.
-            Self::ManualTakeover | Self::NodeDown | Self::FailedStandby | Self::Restarted => Severity::Info,
+            Self::Disabled | Self::ManualTakeover | Self::NodeDown | Self::FailedStandby | Self::Restarted => {
+                Severity::Info
+            }
             _ => Severity::Warning,
         }
     }
@@ -182,6 +187,11 @@ impl Finding {
     /// Whether the finding reports that this node or the cluster has no quorum.
     pub(crate) fn is_lost_quorum(&self) -> bool {
         matches!(self.kind, FindingKind::Stale | FindingKind::VotersDown) && self.severity == Severity::Critical
+    }
+
+    /// Whether the check of this one package includes the finding.
+    pub(crate) fn concerns(&self, package: &PackageName) -> bool {
+        self.subject.packages.contains(package) || self.is_lost_quorum() || self.kind == FindingKind::SplitBrain
     }
 
     /// Sets the remedy, which ends the warning after a semicolon.
@@ -237,6 +247,7 @@ impl Finding {
         let is_blocked = view.owner.is_none() || matches!(view.state, StateWord::Held | StateWord::Awaiting);
         let severity = match service {
             Service::Serving if view.state == StateWord::Running => return None,
+            Service::Serving if view.still_serving => Severity::Info,
             // The package has yet to stay up for its minimum time.
             Service::Serving | Service::InTransition { .. } => Severity::Warning,
             Service::NotServing { .. } if in_maintenance && !is_blocked => Severity::Warning,
@@ -275,8 +286,8 @@ impl Finding {
     ) -> Vec<Self> {
         let mut all = Vec::new();
         if stale {
-            let remedy = "restore a majority of the voters, or the network between them; if they are permanently lost, see \
-                          docs/guides/standalone.md";
+            let remedy = "restore a majority of the voters, or the network between them (TCP port, MTU); if they are permanently \
+                          lost, see docs/guides/standalone.md";
             let finding = Self::new(FindingKind::Stale, format!("{node} cannot reach a leader: quorum may be lost"));
             all.push(finding.without_warning().hint(remedy).nodes([node]));
         }

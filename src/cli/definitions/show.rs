@@ -6,16 +6,17 @@ use serde_json::json;
 use toml::{Table, Value};
 
 use crate::api::route::Route;
-use crate::api::types::{Asker, PackageDetail, Status};
+use crate::api::types::health::{Finding, FindingKind};
+use crate::api::types::keep_running::StatusJson;
+use crate::api::types::{Asker, PackageDetail};
 use crate::cli::client::Client;
-use crate::cli::everyday::status::outside;
+use crate::cli::everyday::status::{fetch, outside};
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, word};
 use crate::engine::LogIndex;
 use crate::engine::operator::Role;
 use crate::engine::output::is_display_control;
-use crate::engine::view::PackageView;
-use crate::package::{Package, PackageName, to_toml};
+use crate::package::{NodeName, Package, PackageName, to_toml};
 
 /// `pkgctl show`.
 #[derive(Clone, Debug, Parser)]
@@ -123,27 +124,65 @@ pub(super) async fn is_admin(client: &Client) -> Result<bool, Failed> {
     Ok(client.get::<Asker>(Route::Whoami).await?.grant.role == Role::Admin)
 }
 
+/// What `list` shows of a package's findings.
+struct Notes<'f> {
+    is_in_maintenance: bool,
+    disabled_nodes: Vec<&'f NodeName>,
+    check_warnings: Vec<&'f str>,
+}
+
+impl<'f> Notes<'f> {
+    fn of(findings: &'f [Finding], package: &PackageName) -> Self {
+        let of_kind = |kind| findings.iter().filter(move |it| it.kind == kind && it.subject.packages.contains(package));
+        let checks = of_kind(FindingKind::CheckFailed).chain(of_kind(FindingKind::CheckOverdue));
+        Self {
+            is_in_maintenance: of_kind(FindingKind::Maintenance).next().is_some(),
+            disabled_nodes: of_kind(FindingKind::Disabled).flat_map(|finding| &finding.subject.nodes).collect(),
+            check_warnings: checks.map(|finding| finding.cause.as_str()).collect(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let mut parts = Vec::new();
+        if self.is_in_maintenance {
+            parts.push("in maintenance".to_owned());
+        }
+        if !self.disabled_nodes.is_empty() {
+            parts.push(format!("disabled on {}", self.disabled_nodes.iter().join(", ")));
+        }
+        parts.extend(self.check_warnings.iter().map(|cause| format!("warning: {cause}")));
+        parts.join("; ")
+    }
+}
+
 /// Prints one line for each package.
 pub(in crate::cli) async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
-    let status: Status = client.get(Route::Status).await?;
+    let StatusJson { status, findings, .. } = fetch(client).await?;
     if status.cluster.is_none() {
         return Err(Failed::rejected(outside(&status)));
     }
     if status.stale {
         out.progress("cannot reach a leader: showing this node's last known state");
     }
-    let nodes = |view: &PackageView| view.nodes.iter().map(|node| node.name.to_string()).collect::<Vec<_>>();
-    let summary = |view: &PackageView| {
-        json!({
-            "name": view.name, "state": view.state, "owner": view.owner, "nodes": nodes(view),
-            "revision": view.revision, "stale": status.stale,
-        })
-    };
-    out.value(&status.packages.iter().map(summary).collect::<Vec<_>>());
-    let row = |view: &PackageView| {
+    let notes: Vec<Notes<'_>> = status.packages.iter().map(|view| Notes::of(&findings, &view.name)).collect();
+    let has_notes = notes.iter().any(|notes| !notes.text().is_empty());
+    let mut summaries = Vec::new();
+    let mut rows = Vec::new();
+    for (view, notes) in status.packages.iter().zip(&notes) {
+        let nodes: Vec<&str> = view.nodes.iter().map(|node| node.name.as_str()).collect();
+        summaries.push(json!({
+            "name": view.name, "state": view.state, "owner": view.owner, "nodes": nodes,
+            "revision": view.revision, "stale": status.stale, "maintenance": notes.is_in_maintenance,
+            "disabled_nodes": notes.disabled_nodes, "check_warnings": notes.check_warnings,
+        }));
         let owner = view.owner.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
-        vec![view.name.to_string(), word(view.state), owner, nodes(view).join(",")]
-    };
-    out.table(&["PACKAGE", "STATE", "OWNER", "NODES"], &status.packages.iter().map(row).collect::<Vec<_>>());
+        let mut row = vec![view.name.to_string(), word(view.state), owner, nodes.join(",")];
+        row.extend(has_notes.then(|| notes.text()));
+        rows.push(row);
+    }
+    out.value(&summaries);
+    let mut head = vec!["PACKAGE", "STATE", "OWNER", "NODES"];
+    head.extend(has_notes.then_some("NOTES"));
+    out.table(&head, &rows);
     Ok(())
 }

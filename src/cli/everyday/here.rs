@@ -127,6 +127,7 @@ mod tests {
             since: None,
             reason: String::new(),
             unreached: false,
+            still_serving: false,
             resources: Vec::new(),
             nodes: Vec::new(),
         };

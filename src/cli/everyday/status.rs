@@ -15,12 +15,15 @@ use crate::api::types::{ClusterStatus, PackageDetail, PackageDetailJson, Status}
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when, word};
+use crate::engine::notice::Severity;
 use crate::engine::state::ResourceState;
 use crate::engine::view::{PackageView, ResourceView};
 use crate::package::{ClusterName, NodeName, On, PackageName};
 
 /// How many of a package's latest events `status P` shows.
 const EVENTS_SHOWN: usize = 5;
+/// How many disabled nodes `status` shows.
+const DISABLED_SHOWN: usize = 3;
 
 /// `pkgctl status`.
 #[derive(Clone, Debug, Parser)]
@@ -59,10 +62,10 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     };
     out.say(&headline(cluster, &status, &findings, networks.as_ref()));
     warnings(out, cluster, status.stale);
-    // The table does not show these.
+    // Neither the table nor the warnings show an outage that has not ended yet.
     findings
         .iter()
-        .filter(|finding| finding.kind == FindingKind::Unavailable)
+        .filter(|finding| finding.kind == FindingKind::Unavailable && finding.severity == Severity::Critical)
         .for_each(|finding| out.warn(&finding.cause));
     if status.packages.is_empty() {
         let template = client.places.template();
@@ -72,6 +75,7 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
     }
     packages(out, &status.packages, status.stale);
     restarts(out, &findings);
+    disabled_nodes(out, &findings);
     live_packages(out, &status, &live);
     Ok(())
 }
@@ -79,6 +83,16 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
 fn restarts(out: &Out, findings: &[Finding]) {
     for finding in findings.iter().filter(|finding| finding.kind == FindingKind::Restarted) {
         out.say(&format!("info: {}", finding.cause));
+    }
+}
+
+fn disabled_nodes(out: &Out, findings: &[Finding]) {
+    let disabled: Vec<&Finding> = findings.iter().filter(|finding| finding.kind == FindingKind::Disabled).collect();
+    for Finding { cause, remedy, .. } in disabled.iter().take(DISABLED_SHOWN) {
+        out.say(&format!("info: {cause}{}", remedy.as_ref().map_or_default(|remedy| format!("; {remedy}"))));
+    }
+    if disabled.len() > DISABLED_SHOWN {
+        out.say(&format!("info: and {} more; `pkgctl list` shows all disabled nodes", disabled.len() - DISABLED_SHOWN));
     }
 }
 

@@ -20,6 +20,8 @@ use crate::package::PackageName;
 
 /// Monitoring systems wait 10 s for a plugin by default. An agent without a leader needs 3 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(7);
+/// Monitoring systems keep only a few kilobytes of output.
+const LINES_MAX: usize = 20;
 
 /// The value is the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -87,16 +89,27 @@ pub(in crate::cli) fn report(
         .and_then(|status| Some(Counts::of(status, status.cluster.as_ref()?)));
     let summary = match (problems.first(), package, &counts) {
         (Some(worst), _, _) => worst.message.clone(),
-        (None, Some(package), _) => format!("package '{package}' is running"),
+        (None, Some(package), _) => format!("package '{package}' is {}", serving_state(answer, package)),
         (None, None, counts) => counts.as_ref().map_or_default(Counts::summary),
     };
     let metrics = counts.as_ref().map_or_default(Counts::metrics);
     out.say(&format!("PKGCTL {} - {}{metrics}", format!("{state:?}").to_uppercase(), one_line(&summary)));
-    for problem in problems.iter().skip(1) {
+    for problem in problems.iter().take(LINES_MAX).skip(1) {
         out.say(&one_line(&problem.message));
+    }
+    if problems.len() > LINES_MAX {
+        out.say(&format!("and {} more; --json lists all", problems.len() - LINES_MAX));
     }
     out.value(&serde_json::json!({"state": state, "exit": state as u8, "summary": summary, "problems": problems}));
     ExitCode::from(state as u8)
+}
+
+/// The state of a package that has no problem.
+fn serving_state(answer: &Result<StatusJson, Failed>, package: &PackageName) -> String {
+    match answer.iter().flat_map(|answer| &answer.status.packages).find(|view| view.name == *package) {
+        Some(view) if view.still_serving => format!("{}, and still serves clients", view.state.word()),
+        Some(_) | None => "running".to_owned(),
+    }
 }
 
 /// A bar would begin the performance data.
@@ -112,12 +125,11 @@ fn problems(StatusJson { status, findings, .. }: &StatusJson, only: Option<&Pack
         let suggestion = suggestion(name.as_str(), status.packages.iter().map(|view| view.name.as_str()));
         return vec![Problem::new(PluginState::Unknown, format!("there is no package '{name}'{suggestion}"))];
     };
-    let is_own = |it: &Finding| {
-        matches!(it.kind, FindingKind::Package | FindingKind::Unavailable) && it.subject.packages.contains(name)
-    };
+    let own: Vec<&Finding> = findings.iter().filter(|finding| finding.concerns(name)).collect();
     // A halted package is a finding only for a caller who asks for it.
-    let own = findings.iter().find(|it| is_own(it)).cloned().or_else(|| Finding::of_view(view));
-    findings.iter().filter(|it| it.is_lost_quorum()).chain(&own).filter_map(problem).collect()
+    let has_state = own.iter().any(|finding| finding.kind == FindingKind::Package);
+    let state = if has_state { None } else { Finding::of_view(view) };
+    state.iter().chain(own).filter_map(problem).collect()
 }
 
 struct Counts {

@@ -41,6 +41,7 @@ pub(super) fn remove_node(state: &mut State, node: NodeId, name: &NodeName) {
         switchovers,
         owed_stops,
         evidence,
+        check_warnings,
         copy_details,
         replication,
         // The caller has checked that the node has no vote, and that no package awaits its fencing.
@@ -118,6 +119,9 @@ pub(super) fn remove_node(state: &mut State, node: NodeId, name: &NodeName) {
     for evidence in evidence.values_mut() {
         evidence.forget(node);
     }
+    for warnings in check_warnings.values_mut() {
+        warnings.remove(&node);
+    }
     for details in copy_details.values_mut() {
         details.remove(&node);
     }
@@ -153,6 +157,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         owed_stops,
         evidence,
         recoveries,
+        check_warnings,
         displaced,
         // These have entries for packages within them.
         unconfirmed_halts,
@@ -222,6 +227,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
     owed_stops.remove(package);
     evidence.remove(package);
     recoveries.remove(package);
+    check_warnings.remove(package);
     displaced.remove(package);
     unconfirmed_halts.retain(|(halted, _)| halted != package);
     maintenance.packages.remove(package);

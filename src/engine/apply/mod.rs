@@ -181,6 +181,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::RaiseTokens { above } => cluster::raise_tokens(step, *above),
         Command::ReportNotifier { node, has_target } => node::report_notifier(step, *node, *has_target),
         Command::ReportRestarts { package, token, report } => recovery::report_restarts(step, package, *token, report),
+        Command::ReportChecks { package, node, warnings } => recovery::report_checks(step, package, *node, warnings),
         Command::SayHttp { node, address } => node::report_http(step, *node, *address),
         Command::AddLeaseSet { members, after } => lease_set::add(step, members, *after),
         Command::RetireLeaseSet { set } => lease_set::retire(step, *set),

@@ -2,13 +2,14 @@
 
 use super::owner::OwnerReport;
 use super::step::Step;
+use crate::engine::check_warning::CheckWarning;
 use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
 use crate::engine::dependencies::bases;
 use crate::engine::event::StepEnd;
 use crate::engine::marker::Marker;
 use crate::engine::recovery::{PastFailure, RestartReport};
 use crate::engine::state::{Cause, Phase, ResourceState};
-use crate::engine::{Rejected, Reply, Token};
+use crate::engine::{NodeId, Rejected, Reply, Token};
 use crate::package::{NodeName, PackageName};
 
 /// Called when the package gets an owner.
@@ -107,5 +108,26 @@ pub(super) fn report_restarts(
     let mut report = report.clone();
     report.counts.truncate(RESOURCES_MAX);
     step.state.change_recovery(package, |recovery| recovery.restarts = report);
+    Ok(Reply::Done)
+}
+
+/// Replaces a node's warnings about the package's health checks.
+pub(super) fn report_checks(
+    step: &mut Step,
+    package: &PackageName,
+    node: NodeId,
+    warnings: &[CheckWarning],
+) -> Result<Reply, Rejected> {
+    step.member(node)?;
+    step.package(package)?;
+    let mut nodes = step.state.check_warnings.remove(package).unwrap_or_default();
+    if warnings.is_empty() {
+        nodes.remove(&node);
+    } else {
+        nodes.insert(node, CheckWarning::bounded(warnings.iter().cloned()));
+    }
+    if !nodes.is_empty() {
+        step.state.check_warnings.insert(package.clone(), nodes);
+    }
     Ok(Reply::Done)
 }

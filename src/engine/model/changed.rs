@@ -71,6 +71,7 @@ impl Changed {
             | Command::MovePackage { package, .. }
             | Command::Release { package, .. }
             | Command::Report { package, .. }
+            | Command::ReportChecks { package, .. }
             | Command::ReportContainment { package, .. }
             | Command::ReportHooks { package, .. }
             | Command::ReportReadiness { package, .. }

@@ -545,6 +545,8 @@ pub enum Command {
     ReportNotifier { node: NodeId, has_target: bool },
     /// Reports the owner's restarts in place, for `status` only.
     ReportRestarts { package: PackageName, token: Token, report: crate::engine::recovery::RestartReport },
+    /// Replaces a node's warnings about the package's health checks, for `status` only.
+    ReportChecks { package: PackageName, node: NodeId, warnings: Vec<crate::engine::check_warning::CheckWarning> },
     /// Reports a node's configured `links` and its probes, which can confirm or remove its links.
     ReportLinks { node: NodeId, report: crate::engine::links::LinkReport },
 }

@@ -243,6 +243,10 @@ features! {
     NewestEvents = EIGHTH,
     /// A promotion says whether writes may be lost, and a node reports a time without quorum.
     IncidentDetails = EIGHTH,
+    /// Nodes report health checks that fail or have no result, while their resource counts as healthy.
+    CheckWarnings = EIGHTH,
+    /// A Redis primary reports that it refuses every write.
+    WriteRefusals = EIGHTH,
 }
 
 impl State {
@@ -381,7 +385,9 @@ impl Command {
         match self {
             Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
             Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
-            Command::EndStopWait { .. } | Command::ReportQuorumLoss { .. } => Level::EIGHTH,
+            Command::EndStopWait { .. } | Command::ReportQuorumLoss { .. } | Command::ReportChecks { .. } => {
+                Level::EIGHTH
+            }
             Command::ReportRestarts { .. } => Level::SEVENTH,
             Command::ReportLinks { .. } => Level::SEVENTH,
             Command::ChangeReplication { change: Change::ForcedStop { .. } | Change::AdoptStandby { .. }, .. } => {
@@ -513,7 +519,7 @@ mod tests {
             (
                 8,
                 "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance MeasuredFenceDelay \
-                 ConfirmedTakeovers NewestEvents IncidentDetails",
+                 ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals",
             ),
         ];
         let mut pinned = 0;

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::engine::check_warning::CheckWarning;
 use crate::engine::containment::{Containment, OwedStop};
 use crate::engine::credentials::CredentialRecords;
 use crate::engine::everywhere::LocalReport;
@@ -175,6 +176,9 @@ pub struct State {
     /// The failures of packages and their recovery, from level 7 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub recoveries: BTreeMap<PackageName, Recovery>,
+    /// Each node's warnings about a package's health checks, from level 8 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub check_warnings: BTreeMap<PackageName, BTreeMap<NodeId, Vec<CheckWarning>>>,
     /// The latest ownership of each package that a forced move has ended, from level 5 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub displaced: BTreeMap<PackageName, Token>,

@@ -79,6 +79,11 @@ impl Details {
         {
             redis.unbound = None;
         }
+        if let Some(redis) = &mut self.redis
+            && !level.supports(Feature::WriteRefusals)
+        {
+            redis.refusal = None;
+        }
         if !level.supports(Feature::ConfigurationFiles) {
             self.files = None;
         }

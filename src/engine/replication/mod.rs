@@ -47,10 +47,12 @@ pub(crate) use self::lineage::Branch;
 pub use self::lineage::Lineage;
 pub use self::monitor::Monitor;
 pub(crate) use self::monitor::promotion_blocker;
-pub use self::observation::{Barrier, Binding, Content, CopyReport, Follower, Observation, Positions, Role};
+pub use self::observation::{
+    Barrier, Binding, Content, CopyReport, FailedChecks, Follower, Observation, Positions, Role,
+};
 pub(crate) use self::orders::controller_orders;
 pub use self::orders::{Member, Orders, Upstream, orders};
-pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, StreamEnd};
+pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, StreamEnd, WriteRefusal};
 pub use self::takeover::{ServerAddress, ServerSearch};
 pub(crate) use self::view::replicas;
 pub use self::view::{ReplicaStatus, ReplicaView};

@@ -40,6 +40,18 @@ pub struct Observation {
     pub activity: Option<String>,
     /// Why the last attempt to make progress failed.
     pub problem: Option<String>,
+    /// Set while the controller's own health check fails.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_checks: Option<FailedChecks>,
+}
+
+/// Consecutive failures of a health check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedChecks {
+    /// Stops at the check's `failures`.
+    pub count: u32,
+    /// The error of the latest.
+    pub why: String,
 }
 
 /// The replication role of a service.

@@ -29,6 +29,9 @@ pub(crate) struct RedisDetails {
     /// An address of the package on which the server does not listen. It needs level 8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unbound: Option<IpAddr>,
+    /// Why the server has refused every write for a while. It needs level 8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<WriteRefusal>,
     /// Whether the server writes an append-only file. This and the following fields are set only if it was started to protect its data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub appends: Option<bool>,
@@ -49,6 +52,31 @@ pub(crate) enum Saving {
     Fails,
     /// The primary therefore answers every write with `MISCONF`.
     BlocksWrites,
+}
+
+/// Why a primary refuses every write. Another copy would have the same limits, so this causes no switchover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WriteRefusal {
+    OutOfMemory,
+    TooFewReplicas,
+    Busy,
+}
+
+impl WriteRefusal {
+    pub(crate) fn warning(self) -> Warning {
+        let (cause, remedy) = match self {
+            Self::OutOfMemory => (
+                "maxmemory is exhausted",
+                "delete keys, raise maxmemory, or set a maxmemory-policy that can evict them",
+            ),
+            Self::TooFewReplicas => {
+                ("it has fewer replicas than min-replicas-to-write", "bring a replica back, or lower that setting")
+            }
+            Self::Busy => ("it is busy with a script or function", "wait, or end it with SCRIPT KILL or FUNCTION KILL"),
+        };
+        Warning::new(true, format!("Redis refuses writes, because {cause}"), remedy)
+    }
 }
 
 /// The data of a copy that neither accepts nor receives writes.
@@ -260,6 +288,12 @@ impl<'s> Group<'s> {
             Saving::Fails => Some(SAVE_FAILS.to_owned()),
             Saving::BlocksWrites => Some(format!("{SAVE_FAILS}, and refuses writes with MISCONF")),
         }
+    }
+
+    /// Why the primary on this node refuses every write. Unlike [`Self::write_failure`], placement ignores it.
+    pub(crate) fn write_refusal(self, node: NodeId) -> Option<String> {
+        let refusal = self.details(node)?.redis?.refusal?;
+        (self.runs_copy(node) && self.reported_role(node) == Role::Primary).then(|| refusal.warning().what)
     }
 
     /// Why clients could not connect to the running Redis on this node, whatever its port.

@@ -7,10 +7,12 @@
 //! - `serving`: whether a package serves its clients. [`recovery`]: the stored facts about failures that it needs.
 //! - [`view`]: package status. [`outage`]: when an outage is announced. [`notice`]: notifications.
 //! - [`outcome`]: how an operation has ended. `standby`: whether a node could take over a package.
+//! - [`check_warning`]: health checks that fail, or have no result, while their resource counts as healthy.
 //! - `drift`: the files that differ between the nodes.
 //! - `marker`: facts that released formats carry as text.
 //! - [`output`] and `package_log`: the output of programs, and the format of a package's log. `log_times`: when its lines were captured.
 
+pub mod check_warning;
 pub(crate) mod drift;
 pub mod event;
 mod event_kind;

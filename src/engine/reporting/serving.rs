@@ -64,14 +64,8 @@ impl Service {
             (Desired::Running, StateWord::Starting) => {
                 view.owner.is_some() && are_up(On::Owner) && are_up(On::EveryNode)
             }
-            (
-                Desired::Running,
-                StateWord::Stopping
-                | StateWord::Moving
-                | StateWord::FailingOver
-                | StateWord::Held
-                | StateWord::Awaiting,
-            ) => false,
+            (Desired::Running, StateWord::Stopping | StateWord::Moving) => view.still_serving,
+            (Desired::Running, StateWord::FailingOver | StateWord::Held | StateWord::Awaiting) => false,
         };
         if is_served {
             return Self::Serving;

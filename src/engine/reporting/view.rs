@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use self::condition::Condition;
 use self::nodes::node_view;
 pub(in crate::engine) use self::problems::access_problem;
+use self::problems::is_still_serving;
 pub(crate) use self::problems::unserved;
 use crate::engine::placement::{Barred, place};
 use crate::engine::planner::Note;
@@ -78,6 +79,9 @@ pub struct PackageView {
     /// The package runs but cannot serve clients, for example while a resource is restarted; `reason` has the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreached: bool,
+    /// The package is `moving` or `stopping`, but its owner has not begun to stop it, and serves clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub still_serving: bool,
     /// In start order.
     pub resources: Vec<ResourceView>,
     /// The nodes of its list, in its order of preference.
@@ -172,13 +176,15 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
         since,
         reason,
         unreached: word == StateWord::Running && owner.is_some_and(|owner| unserved(state, entry, owner).is_some()),
+        still_serving: matches!(word, StateWord::Moving | StateWord::Stopping)
+            && owner.is_some_and(|owner| is_still_serving(state, entry, owner)),
         resources: entry.definition.resources.iter().map(|resource| resource_view(state, entry, resource)).collect(),
         nodes: entry.definition.nodes.iter().map(|node| node_view(state, entry, node)).collect(),
     })
 }
 
 /// Like [`package_view`], but explains why a package has no owner: from the planner's notes on the leader, and from the state
-/// elsewhere.
+/// elsewhere. The reason of a package that has an owner includes the first warning about its health checks.
 pub(crate) fn explained_view(state: &State, name: &PackageName, notes: &[Note]) -> Option<PackageView> {
     let entry = state.packages.get(name)?;
     let mut view = package_view(state, name)?;
@@ -190,6 +196,11 @@ pub(crate) fn explained_view(state: &State, name: &PackageName, notes: &[Note]) 
         Some(note) if awaits_owner => view.reason.clone_from(&note.why),
         None if awaits_owner => view.reason = no_candidate(state, entry).unwrap_or(view.reason),
         Some(_) | None => {}
+    }
+    if view.owner.is_some()
+        && let Some((node, warning)) = state.current_check_warnings(entry).first()
+    {
+        view.reason = format!("{}; warning: {}", view.reason, warning.describe(state, entry, *node));
     }
     Some(view)
 }

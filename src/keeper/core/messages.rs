@@ -25,6 +25,9 @@ impl Core {
             }
             return;
         }
+        if matches!(message, Message::Ack { .. } | Message::Refuse { .. }) {
+            self.answered_at.insert(from, now.holder);
+        }
         self.detect_stale_holder(&message, now.holder);
         self.deliver(from, message, now);
     }
@@ -68,6 +71,12 @@ impl Core {
         let settled = self.configuration.as_ref().map_or(Duration::ZERO, |c| c.profile.ttl().duration() / 2);
         let is_news = |at: HolderTime| self.apart.values().all(|cut| at.since(*cut) >= settled);
         self.last_pinged.is_some_and(|at| now.since(at) < SOUGHT_LASTS && is_news(at))
+    }
+
+    /// The other voters that have answered within half a lease, which is before their own lease can have expired.
+    pub(super) fn answering_voters(&self, now: HolderTime) -> Vec<NodeId> {
+        let recently = self.own_session.ttl().duration() / 2;
+        self.answered_at.iter().filter(|(_, at)| now.since(**at) < recently).map(|(node, _)| *node).collect()
     }
 
     /// Forwards the voter's output to other keepers and to the agent.

@@ -97,6 +97,8 @@ pub struct Core {
     contested: BTreeMap<IpAddr, String>,
     /// Nodes that are reachable only over additional networks, and when each was lost on the `listen` network.
     apart: BTreeMap<NodeId, HolderTime>,
+    /// When each other voter last answered a renewal.
+    answered_at: BTreeMap<NodeId, HolderTime>,
     /// When another node last pinged this keeper.
     last_pinged: Option<HolderTime>,
     /// When a returning node last caused announcements.
@@ -130,6 +132,7 @@ impl Core {
             dead_interfaces: BTreeMap::new(),
             contested: BTreeMap::new(),
             apart: BTreeMap::new(),
+            answered_at: BTreeMap::new(),
             last_pinged: None,
             last_return: None,
             infrastructure: Hosts::new(),
@@ -231,6 +234,7 @@ impl Core {
             dead_interfaces,
             contested: self.contested.clone(),
             is_sought: self.is_sought(now.holder),
+            answering: self.answering_voters(now.holder),
             apart: self.apart.iter().map(|(node, at)| (*node, Millis::from(now.holder.since(*at)))).collect_map(),
             ..self.own_session.view(now.holder)
         }

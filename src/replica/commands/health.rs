@@ -107,12 +107,15 @@ impl Commands {
         self.checked_at = Some(boot_now());
         let Err(failed) = verified else {
             self.failed_checks = 0;
+            self.shared.report_passed_check();
             if self.tolerated_failure.take().is_some() {
                 self.shared.observe(|seen| seen.positions = Some(Positions::default()));
             }
             return Ok(());
         };
         self.failed_checks += 1;
+        let (FailedCheck::Stopped(why) | FailedCheck::TimedOut(why) | FailedCheck::Other(why)) = &failed;
+        self.shared.report_failed_check(self.failed_checks, why);
         let is_final = match failed {
             FailedCheck::Stopped(_) => true,
             // Agents recommend long timeouts because Pacemaker acts on the first failure.

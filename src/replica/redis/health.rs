@@ -8,7 +8,8 @@ use anyhow::Result;
 use super::connection::Failure;
 use super::reading::{AppendOnlyFile, Reading};
 use super::{COMMAND_WITHIN, Phase, Redis};
-use crate::engine::replication::{Saving, Warning};
+use crate::engine::replication::{Saving, Warning, WriteRefusal};
+use crate::host::clock::boot_now;
 use crate::host::listeners::Listeners;
 use crate::package::Check;
 use crate::replica::driver::{Fatal, Unhealthy};
@@ -29,6 +30,7 @@ impl Redis {
             Ok(reading) => {
                 server.is_resynchronizing =
                     reading.is_loading || reading.upstream.is_some_and(|upstream| upstream.is_resynchronizing);
+                self.shared.report_passed_check();
                 self.protect(&reading)?;
                 self.begin_append_only_file().await?;
                 self.repair_append_only_file(&reading).await?;
@@ -36,7 +38,7 @@ impl Redis {
                 Ok(Some(reading))
             }
             Err(failure) => {
-                self.report_failure(&failure);
+                self.report_failure(&failure)?;
                 check.map_or(Ok(()), |check| self.fail_if_hung(&check))?;
                 Ok(None)
             }
@@ -90,9 +92,9 @@ impl Redis {
         if reading.is_loading {
             warnings.push(warning(&Failure::Loading));
         }
-        if reading.upstream.is_none() {
-            warnings.extend(refused_writes(reading, self.server()?.config.min_replicas()));
-        }
+        let min_replicas = self.min_replicas(reading).await?;
+        let refusal = self.server()?.refusals.after_reading(reading, min_replicas, boot_now());
+        warnings.extend(refusal.map(WriteRefusal::warning));
         warnings.extend(self.missing_append_only_file(reading));
         let unbound = self.unbound_address()?;
         let mut details = self.shared.details.borrow_mut();
@@ -101,7 +103,18 @@ impl Redis {
         let redis = details.redis.get_or_insert_default();
         redis.saving = saving;
         redis.unbound = unbound;
+        redis.refusal = refusal;
         Ok(())
+    }
+
+    /// The running server's `min-replicas-to-write`, which `CONFIG SET` may have changed. INFO shows only whether it is set.
+    async fn min_replicas(&mut self, reading: &Reading) -> Result<u64> {
+        if reading.good_replicas.is_none() || reading.upstream.is_some() {
+            return Ok(0);
+        }
+        let server = self.server()?;
+        let running = server.connection.setting("min-replicas-to-write", COMMAND_WITHIN).await.ok().flatten();
+        Ok(running.and_then(|count| count.parse().ok()).unwrap_or(server.config.min_replicas().max(1)))
     }
 
     fn missing_append_only_file(&self, reading: &Reading) -> Option<Warning> {
@@ -150,23 +163,22 @@ impl Redis {
         Ok(if matches!(answer, Err(Failure::CannotSave)) { Saving::BlocksWrites } else { Saving::Fails })
     }
 
-    fn report_failure(&self, failure: &Failure) {
+    fn report_failure(&mut self, failure: &Failure) -> Result<()> {
+        let server = self.server()?;
+        let silences = server.silences;
+        let refusal = server.refusals.after_failure(failure, boot_now());
+        // A replica answers nothing while it discards its old data.
+        if silences == 0 || server.is_resynchronizing {
+            self.shared.report_passed_check();
+        } else {
+            self.shared.report_failed_check(silences, failure);
+        }
         let mut details = self.shared.details.borrow_mut();
         details.warnings = vec![warning(failure)];
         details.is_stuck = true;
+        details.redis.get_or_insert_default().refusal = refusal;
+        Ok(())
     }
-}
-
-/// The limits that make a primary refuse writes. Another copy would have the same ones, so they cause no switchover.
-fn refused_writes(reading: &Reading, min_replicas: u64) -> Option<Warning> {
-    if reading.good_replicas.is_some_and(|good| good < min_replicas) {
-        let what = "Redis refuses writes, because it has fewer replicas than min-replicas-to-write";
-        return Some(Warning::new(true, what, "bring a replica back, or lower that setting"));
-    }
-    let what = "Redis refuses writes, because maxmemory is exhausted";
-    reading
-        .is_memory_limit_reached
-        .then(|| Warning::new(true, what, "delete keys, raise maxmemory, or set maxmemory-policy"))
 }
 
 fn warning(failure: &Failure) -> Warning {

@@ -17,6 +17,7 @@
 //! - `holes`: the repair of an append-only file after a full disk.
 //! - `lineage`, `snapshot`: what a seed compares. `save`: what precedes a halt.
 //! - `handover`: the demotion. `health`: the check of each pass.
+//! - `refusals`: whether a primary refuses every write.
 //! - `config`, `requirements`: the configuration file, and what it must satisfy.
 //! - `process`, `connection`, `reading`: the server's process, its control connection, and its state.
 
@@ -33,6 +34,7 @@ mod other_servers;
 mod process;
 mod protection;
 mod reading;
+mod refusals;
 mod requirements;
 mod save;
 mod snapshot;
@@ -54,6 +56,7 @@ pub(super) use self::other_servers::running_server;
 use self::process::Process;
 use self::protection::Protection;
 use self::reading::Reading;
+use self::refusals::Refusals;
 pub(super) use self::requirements::findings;
 pub(super) use self::save::save;
 use self::start::FailedStart;
@@ -101,6 +104,7 @@ struct Server {
     phase: Phase,
     /// Consecutive checks without an answer.
     silences: u32,
+    refusals: Refusals,
     /// At its last answer, it was receiving or loading a snapshot.
     is_resynchronizing: bool,
     /// The floating IPs on which it has been found to listen.
@@ -124,6 +128,7 @@ impl Server {
             config,
             phase: Phase::Starting,
             silences: 0,
+            refusals: Refusals::default(),
             is_resynchronizing: false,
             bound: Vec::new(),
             protection,

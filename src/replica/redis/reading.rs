@@ -14,8 +14,12 @@ pub(super) struct Reading {
     pub process: Option<u64>,
     pub is_loading: bool,
     pub is_client_limit_reached: bool,
-    /// Under the policy `noeviction`, it refuses writes that need more memory.
-    pub is_memory_limit_reached: bool,
+    pub memory: Memory,
+    pub evicted_keys: u64,
+    /// The commands that were refused for lack of memory.
+    pub memory_errors: u64,
+    /// The writes since the last snapshot.
+    pub changes: u64,
     /// The replicas that count towards `min-replicas-to-write`, if that is set.
     pub good_replicas: Option<u64>,
     pub append_only_file: AppendOnlyFile,
@@ -92,7 +96,10 @@ impl Reading {
             process: fields.number("process_id"),
             is_loading: fields.is("loading", "1") || fields.is("async_loading", "1"),
             is_client_limit_reached: connections >= limit,
-            is_memory_limit_reached: is_memory_limit_reached(&fields),
+            memory: Memory::parse(&fields),
+            evicted_keys: fields.number("evicted_keys").unwrap_or_default(),
+            memory_errors: fields.pairs("errorstat_OOM").and_then(|errors| errors.number("count")).unwrap_or_default(),
+            changes: fields.number("rdb_changes_since_last_save").unwrap_or_default(),
             good_replicas: fields.number("min_slaves_good_slaves"),
             append_only_file: AppendOnlyFile::parse(&fields),
             keys: fields.numbered("db").filter_map(|database| database.number("keys")).sum(),
@@ -161,10 +168,31 @@ impl Upstream {
     }
 }
 
-fn is_memory_limit_reached(fields: &Fields<'_>) -> bool {
-    let number = |name| fields.number(name).unwrap_or_default();
-    let counted = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
-    fields.is("maxmemory_policy", "noeviction") && (1..=counted).contains(&number("maxmemory"))
+/// The server's memory compared with `maxmemory`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Memory {
+    Available,
+    /// So little is left that the buffers of a client can exceed the limit. A cache that evicts keys is normally like this.
+    Tight,
+    /// The limit is exceeded, and eviction has not made room.
+    Exceeded,
+}
+
+impl Memory {
+    /// A few times the buffers of one client.
+    const TIGHT_BYTES: u64 = 256 << 10;
+
+    fn parse(fields: &Fields<'_>) -> Self {
+        let number = |name| fields.number(name).unwrap_or_default();
+        let limit = number("maxmemory");
+        let counted = number("used_memory").saturating_sub(number("mem_not_counted_for_evict"));
+        if limit == 0 || counted.saturating_add(Self::TIGHT_BYTES) < limit {
+            return Self::Available;
+        }
+        // INFO's own buffer can take a healthy cache over the limit. The field has the result of the eviction before it.
+        let lacks_room = fields.is("maxmemory_policy", "noeviction") || number("current_eviction_exceeded_time") > 0;
+        if counted >= limit && lacks_room { Self::Exceeded } else { Self::Tight }
+    }
 }
 
 struct Fields<'t>(BTreeMap<&'t str, &'t str>);
@@ -186,7 +214,16 @@ impl<'t> Fields<'t> {
     fn numbered(&self, prefix: &str) -> impl Iterator<Item = Fields<'t>> {
         let is_numbered = move |name: &str| name.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u32>().is_ok());
         let lines = self.0.iter().filter(move |(name, _)| is_numbered(name));
-        lines.map(|(_, line)| Fields(line.split(',').filter_map(|pair| pair.split_once('=')).collect()))
+        lines.map(|(_, line)| Self::of_pairs(line))
+    }
+
+    /// The fields of one such line.
+    fn pairs(&self, name: &str) -> Option<Self> {
+        self.text(name).map(Self::of_pairs)
+    }
+
+    fn of_pairs(line: &'t str) -> Self {
+        Self(line.split(',').filter_map(|pair| pair.split_once('=')).collect())
     }
 }
 
@@ -214,15 +251,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_a_limit_without_eviction_refuses_writes_and_a_rewrite_may_leave_old_files() {
+    fn a_rewrite_may_leave_old_files() {
         let parse = |lines: &str| Reading::parse(&format!("{COMMON}role:master\nconnected_slaves:0\n{lines}")).unwrap();
-        for (limit, policy, is_reached) in
-            [(0, "noeviction", false), (90, "noeviction", true), (91, "noeviction", false), (50, "allkeys-lru", false)]
-        {
-            let memory = "used_memory:100\nmem_not_counted_for_evict:10";
-            let reading = parse(&format!("{memory}\nmaxmemory:{limit}\nmaxmemory_policy:{policy}"));
-            assert_eq!(reading.is_memory_limit_reached, is_reached, "{limit} {policy}");
-        }
         assert_eq!(parse("aof_enabled:1\naof_rewrite_in_progress:1").append_only_file, AppendOnlyFile::Rewriting);
         assert_eq!(parse("aof_enabled:1\naof_rewrite_in_progress:0").append_only_file, AppendOnlyFile::Current);
     }

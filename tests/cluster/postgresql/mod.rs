@@ -12,6 +12,7 @@ mod harmless_work;
 mod manual_work;
 mod migration;
 mod overwrites;
+mod package_check;
 mod readers;
 mod readiness;
 mod rebuilds;

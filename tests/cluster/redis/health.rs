@@ -62,7 +62,7 @@ fn run_an_endless_script(cache: &Cache) {
     let mut connection = cache.client.connect(cache.bench.lab.address("n1")).unwrap();
     connection.send_packed_command(&redis::cmd("EVAL").arg("while true do end").arg(0).get_packed_command()).unwrap();
     cache.until_warning("n1", "busy with a script");
-    until_check_exits_with(cache, 1);
+    until_check_exits_with(cache, 2);
     cache.holds_for(FAILED_CHECK, "n1 is the primary", || cache.copy("n1")["role"] == "primary");
     expect(cache.ctl("move testpkg1"), 4, "");
     cache.command("n1", "SCRIPT KILL");
@@ -129,4 +129,59 @@ fn only_a_failed_save_or_a_hang_moves_redis() {
 #[lab]
 fn only_a_failed_save_or_a_hang_moves_valkey() {
     only_a_failed_save_or_a_hang_moves(VALKEY);
+}
+
+#[lab]
+fn a_primary_that_refuses_every_write_does_not_serve_and_stays() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "") else { return };
+    let before = incarnation(cache);
+    until_check_exits_with(cache, 0);
+    let doctor = cache.ctl("doctor").1;
+    assert!(!doctor.contains("asynchronous"), "{doctor}");
+
+    let full = "maxmemory is exhausted";
+    for (settings, cause, undo) in [
+        ("maxmemory-policy volatile-lru maxmemory 100000", full, "maxmemory 0"),
+        ("maxmemory-policy noeviction maxmemory 100000", full, "maxmemory 0"),
+        ("min-replicas-to-write 2", "min-replicas-to-write", "min-replicas-to-write 0"),
+    ] {
+        cache.command("n1", &format!("CONFIG SET {settings}"));
+        until_check_exits_with(cache, 2);
+        expect(cache.ctl("status testpkg1 --check"), 2, cause);
+        cache.until_printed("status testpkg1 --json", "\"unreached\":true");
+        if undo.starts_with("min-replicas") {
+            cache.until_printed("status testpkg1", "clients are not served");
+        }
+        cache.command("n1", &format!("CONFIG SET {undo}"));
+        until_check_exits_with(cache, 0);
+    }
+    assert_eq!(incarnation(cache), before);
+}
+
+#[lab]
+fn a_cache_that_evicts_keys_serves() {
+    let Some(cache) = &Cache::start(REDIS, PAIR, "maxmemory 4mb\nmaxmemory-policy allkeys-lru") else { return };
+    until_check_exits_with(cache, 0);
+    let value = "x".repeat(50_000);
+    let written = std::cell::Cell::new(0);
+    let is_ok = || cache.ctl("status testpkg1 --check").0 == 0;
+    cache.holds_for(FAILED_CHECK, "a busy cache is healthy", || {
+        for _ in 0..20 {
+            cache.command("n1", &format!("SET filler{} {value}", written.replace(written.get() + 1)));
+        }
+        is_ok()
+    });
+    assert!(written.get() > 100, "the cache has filled up");
+    cache.holds_for(FAILED_CHECK, "a full cache is healthy", is_ok);
+}
+
+#[lab]
+fn the_first_unanswered_check_of_redis_is_a_warning() {
+    let Some(cache) = &Cache::cluster(REDIS, PAIR, "") else { return };
+    expect(cache.init(&cache.definition().replace("failures = 2", "failures = 100"), ""), 0, "is stored");
+    cache.seed("n1");
+    cache.signal("n1", Signal::SIGSTOP);
+    cache.until_printed("status testpkg1 --check", "of 100 times in a row: Redis did not answer");
+    cache.signal("n1", Signal::SIGCONT);
+    until_check_exits_with(cache, 0);
 }

@@ -48,6 +48,8 @@ fn an_address_conflict_is_reported_until_it_is_resolved() {
     shell(&bench, "n3", &format!("ip addr add {address} dev eth0 && {claim}"));
     bench.until("n2 tells of it", || warnings(&bench, "n2").contains("address conflict"));
     assert!(bench.ctl("n2", &["status", "testpkg1"]).contains("address conflict"), "it is in the package's events");
+    let (code, said) = bench.try_ctl("n2", &["status", "testpkg1", "--check"]);
+    assert!(code == 2 && said.contains("address conflict"), "{said}");
     let (code, said) = bench.try_ctl("n2", &["doctor"]);
     assert!(code == 1 && said.contains("a failover cannot start the address"), "{said}");
     bench.ctl("n2", &["move", "testpkg1"]);

@@ -162,3 +162,21 @@ fn redis_keeps_its_keys_when_clients_exhaust_maxclients() {
         has_key("n1") || has_key("n2")
     });
 }
+
+#[lab]
+fn the_first_failed_check_of_a_script_is_a_warning() {
+    let keys = "replication = 'async'\ncheck = { every = '2s', failures = 100 }";
+    let Some(service) = Volatile::seed(&["n1", "n2"], SCRIPT, keys) else { return };
+    let bench = &service.bench;
+    until_copy(bench, "n2", "replica", "following");
+    let status = || bench.try_ctl("n1", &["status"]).1;
+    assert!(!status().contains("health check"), "{}", status());
+    for node in ["n1", "n2"] {
+        service.create(&format!("{node}/ill"));
+        let text = format!("on {node} has failed ");
+        let said = bench.until_observed("the check is a warning", status, |said| said.contains(&text));
+        assert!(said.contains("too many clients") && !said.contains("hunter2"), "{said}");
+        service.remove(&format!("{node}/ill"));
+        bench.until_observed("the warning has ended", status, |said| !said.contains("health check"));
+    }
+}

@@ -190,7 +190,8 @@ fn a_service_that_is_unhealthy_during_maintenance_fails_the_nagios_check_and_kee
     let check = || bench.try_ctl("n1", &["status", "web", "--check"]).1;
     let programs = || bench.lab.processes("n1").unwrap().into_iter().filter(|it| it.argv == ["/bin/sleep", "1000"]);
     let before: Vec<_> = programs().map(|it| it.pid).collect();
-    assert_eq!((check().contains("PKGCTL OK"), before.len()), (true, 1));
+    let has_only_maintenance = |said: &String| said.contains("is in maintenance") && said.lines().count() == 1;
+    assert_eq!((has_only_maintenance(&check()), before.len()), (true, 1));
 
     std::fs::remove_file(&healthy).unwrap();
     bench.until_observed("the check warns", check, |said| {
@@ -200,7 +201,7 @@ fn a_service_that_is_unhealthy_during_maintenance_fails_the_nagios_check_and_kee
     bench.kill_role("n1", "agent");
     std::fs::write(&healthy, "").unwrap();
     bench.agent_up("n1");
-    bench.until_observed("the check passes again", check, |said| said.contains("PKGCTL OK"));
+    bench.until_observed("the check passes again", check, has_only_maintenance);
     assert_eq!(programs().map(|it| it.pid).collect::<Vec<_>>(), before);
 }
 
@@ -214,7 +215,8 @@ fn maintenance_survives_restarts_and_expires_automatically() {
     bench.ctl("n1", &["run", "web"]);
     bench.ctl("n2", &["maintenance", "on", "web", "--for", "1h"]);
     let check = || bench.try_ctl("n3", &["status", "web", "--check"]);
-    bench.until("a healthy package in maintenance passes its check", || check().0 == 0);
+    let (code, said) = check();
+    assert!(code == 1 && said.contains("is in maintenance") && !said.contains("cannot serve"), "{code}: {said}");
     std::fs::remove_file(&flag).unwrap();
     let is_down = || {
         let said: Value = serde_json::from_str(&bench.ctl("n3", &["status", "web", "--json"])).unwrap();

@@ -46,8 +46,11 @@ pub(super) fn findings(state: &State, inputs: &Inputs) -> Vec<Finding> {
         let remedy = format!("end maintenance with `pkgctl maintenance off {}`", scope.arguments());
         let finding = Finding::new(FindingKind::Maintenance, cause).aside(remedy);
         match &scope {
-            Scope::Everything => finding,
-            Scope::Node(node) => finding.nodes([node]),
+            Scope::Everything => finding.packages(state.packages.keys()),
+            Scope::Node(node) => {
+                let covered = state.node_named(node).and_then(|id| state.maintenance.nodes.get(&id));
+                finding.packages(covered.into_iter().flat_map(|covered| &covered.packages)).nodes([node])
+            }
             Scope::Package(package) => finding.packages([package]),
         }
     }));

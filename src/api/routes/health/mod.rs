@@ -1,16 +1,22 @@
 //! Derives the cluster's health, once for `status`, the Nagios plugin, `doctor` and the web UI.
 //!
-//! `voters`, or `pair` in two-node mode, examines quorum, and `packages` the services and their standbys. `recovery` covers
-//! their past failures, `cluster` the rest of the replicated state, `certificates` the remote users, `links` the redundant networks,
-//! and `local` the responding node.
+//! `voters`, or `pair` in two-node mode, examines quorum, `packages` the services, `checks` their health checks, and `standbys` where
+//! they could fail over. `recovery` covers their past failures, `cluster` the rest of the replicated state, `certificates` the remote
+//! users, `links` the redundant networks, and `local` the responding node.
+//!
+//! The check of one package is this list, filtered by subject. A finding must therefore name every package that it affects, and no
+//! list may be cut. `abridge` shortens only what `status` prints.
 
+mod abridge;
 mod certificates;
+mod checks;
 mod cluster;
 mod links;
 mod local;
 mod packages;
 mod pair;
 mod recovery;
+mod standbys;
 mod voters;
 
 use std::cmp::Reverse;
@@ -68,9 +74,11 @@ pub(super) fn assess(
         Some(peer) => pair::findings(state, inputs, peer),
         None => voters::findings(state, inputs),
     });
+    all.extend(checks::findings(state));
     all.extend(cluster::findings(state, inputs));
     all.extend(local::findings(state, inputs));
     packages::add(state, &inputs.local, status.survives, &mut all);
+    all.extend(standbys::disabled_nodes(state));
     all.extend(recovery::findings(state));
     all.extend(voters::members(state, inputs));
     all.extend(links::findings(state, inputs));
@@ -91,6 +99,9 @@ pub(super) fn assess(
             _ => true,
         }
     });
+    if status.survives == 0 && !inputs.stale {
+        standbys::add_without_tolerance(state, &inputs.local, &mut all);
+    }
     all.sort_by_key(|finding| Reverse(finding.severity));
     all
 }

@@ -1,32 +1,26 @@
-//! Findings about packages, such as an outage, a duplicate address or a missing standby.
+//! Findings about packages, such as an outage, a duplicate address or a copy that cannot take over.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use itertools::Itertools;
 
-use super::names;
+use super::abridge::{abridge, name_list};
+use super::{names, standbys};
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind, Subject};
-use crate::engine::containment::HazardClass;
 use crate::engine::interfaces::contested_sentence;
 use crate::engine::notice::Severity;
-use crate::engine::occupancy::Occupancy;
 use crate::engine::outage::{Outage, present_cause};
-use crate::engine::placement::{Obstacle, Placement, place_among};
-use crate::engine::planner::displacement;
 use crate::engine::replication::{Group, ReplicaView, replicas};
 use crate::engine::state::{Desired, Ownership, PackageEntry, State};
 use crate::engine::tolerance::Tolerance;
 use crate::engine::view::unserved;
 use crate::engine::{Feature, NodeId};
-use crate::package::PackageName;
+use crate::package::{PackageName, addresses};
 
-/// Maximum number of packages that a warning lists by name.
-const NAMED_MAX: usize = 3;
-
-/// Adds to the findings, which include those about the packages' states. Missing standbys are omitted if the cluster cannot
-/// tolerate a node failure anyway.
+/// Adds to the findings, which include those about the packages' states. Without failure tolerance, the caller adds the missing
+/// standbys.
 pub(super) fn add(state: &State, local: &Local, survives: usize, all: &mut Vec<Finding>) {
     all.extend(failed_hooks(state));
     all.extend(contested(state));
@@ -54,7 +48,9 @@ pub(super) fn add(state: &State, local: &Local, survives: usize, all: &mut Vec<F
         finding.warning = Some(warning);
     }
     all.extend(unresponsive_gateways(state));
-    all.extend(if survives > 0 { without_standby(state, local) } else { None });
+    if survives > 0 {
+        all.extend(standbys::missing(state, local));
+    }
     add_outages(state, local, all);
     add_unfit_copies(state, all);
 }
@@ -118,7 +114,7 @@ fn of_state<'a>(all: &'a mut [Finding], package: &PackageName) -> Option<&'a mut
 /// Makes the findings agree with the open notifications `unavailable` and `degraded`.
 fn add_outages(state: &State, local: &Local, all: &mut Vec<Finding>) {
     let present = super::voters::present(state, local);
-    let mut degraded = 0;
+    let mut degraded = Vec::new();
     for outage @ Outage { package, node } in &state.outages {
         let Some(node) = node else {
             match of_state(all, package) {
@@ -132,8 +128,16 @@ fn add_outages(state: &State, local: &Local, all: &mut Vec<Finding>) {
             continue;
         };
         let is_explained = |other: &Finding| {
-            let is_same_node = other.kind == FindingKind::NoStandby || other.subject.nodes.contains(node);
-            other.severity > Severity::Info && other.subject.packages.contains(package) && is_same_node
+            let is_same_cause = match other.kind {
+                FindingKind::NoStandby => true,
+                FindingKind::AddressConflict
+                | FindingKind::CheckFailed
+                | FindingKind::CheckOverdue
+                | FindingKind::FenceUnready
+                | FindingKind::Network => false,
+                _ => other.subject.nodes.contains(node),
+            };
+            other.severity > Severity::Info && other.subject.packages.contains(package) && is_same_cause
         };
         let is_up = state.node_named(node).is_some_and(|id| present.contains(&id));
         if let Some(why) = present_cause(state, outage)
@@ -144,10 +148,10 @@ fn add_outages(state: &State, local: &Local, all: &mut Vec<Finding>) {
                 Finding::new(FindingKind::Degraded, format!("'{package}': {why}")).packages([package]).nodes([node]);
             let finding =
                 finding.hint(format!("see `pkgctl status {package}` and `pkgctl logs {package} --node {node}`"));
-            degraded += 1;
-            all.push(if degraded > NAMED_MAX { finding.without_warning() } else { finding });
+            degraded.push(finding);
         }
     }
+    all.extend(abridge(degraded, "copies that are out of service"));
 }
 
 /// Why shutting a node down would cost quorum or block commits. Other drained nodes count as down, because they may be about to
@@ -202,15 +206,17 @@ fn contested(state: &State) -> Vec<Finding> {
     let remedy = "stop the other service that adds the address, such as keepalived; until then a failover cannot start \
                   the address";
     let mut all = Vec::new();
-    for (id, addresses) in &state.contested {
+    for (id, claims) in &state.contested {
         let Some(node) = state.nodes.get(id) else { continue };
         if state.session_of(*id).is_none() {
             continue;
         }
-        let causes = addresses.iter().map(|(address, by)| contested_sentence(*address, by, &node.name));
-        all.extend(
-            causes.map(|cause| Finding::new(FindingKind::AddressConflict, cause).hint(remedy).nodes([&node.name])),
-        );
+        for (address, by) in claims.iter() {
+            let has_address = |entry: &PackageEntry| addresses(&entry.definition).any(|(_, own)| own == *address);
+            let packages = state.packages.iter().filter(|(_, entry)| has_address(entry)).map(|(name, _)| name);
+            let finding = Finding::new(FindingKind::AddressConflict, contested_sentence(*address, by, &node.name));
+            all.push(finding.hint(remedy).packages(packages).nodes([&node.name]));
+        }
     }
     all
 }
@@ -221,7 +227,7 @@ fn copy_warnings(state: &State) -> Vec<Finding> {
     for (name, entry, owner) in running(state) {
         let Some(group) = Group::of(state, entry) else { continue };
         for node in group.listed() {
-            // The primary's warnings mean that some clients are refused, so the check of this one package shows them too.
+            // The primary's warnings mean that some clients are refused, which is worse than a lack of redundancy.
             let kind = if node == owner.node { FindingKind::Unavailable } else { FindingKind::Degraded };
             for warning in group.urgent_warnings(node) {
                 let finding = Finding::new(kind, format!("'{name}' on {}: {}", state.name_of(node), warning.what));
@@ -230,75 +236,64 @@ fn copy_warnings(state: &State) -> Vec<Finding> {
             }
         }
     }
-    all.truncate(NAMED_MAX);
-    all
+    abridge(all, "warnings about their copies")
 }
 
 fn unresponsive_gateways(state: &State) -> Vec<Finding> {
-    let targets = running(state).filter_map(|(_, entry, _)| entry.definition.ping()).flat_map(|(_, targets)| targets);
-    let finding = |target: &IpAddr| {
+    let mut users: BTreeMap<IpAddr, Vec<&PackageName>> = BTreeMap::new();
+    for (name, entry, _) in running(state) {
+        for target in entry.definition.ping().into_iter().flat_map(|(_, targets)| targets) {
+            users.entry(*target).or_default().push(name);
+        }
+    }
+    let finding = |(target, packages): (IpAddr, Vec<&PackageName>)| {
         let silent = state
             .interfaces
             .iter()
-            .filter(|(id, dead)| dead.is_ping_unanswered(*target) && state.session_of(**id).is_some());
+            .filter(|(id, dead)| dead.is_ping_unanswered(target) && state.session_of(**id).is_some());
         let nodes: Vec<NodeId> = silent.map(|(id, _)| *id).collect();
         let cause = format!("ping target {target} does not answer pings from {}", names(state, &nodes));
-        (!nodes.is_empty()).then(|| Finding::new(FindingKind::Network, cause).members(state, nodes))
+        (!nodes.is_empty()).then(|| Finding::new(FindingKind::Network, cause).packages(packages).members(state, nodes))
     };
-    targets.collect::<BTreeSet<_>>().into_iter().filter_map(finding).take(NAMED_MAX).collect()
+    abridge(users.into_iter().filter_map(finding).collect(), "ping targets that do not answer")
 }
 
-/// Containment hazards: in full for the first few packages, by package name for the rest.
 fn hazards(state: &State) -> Vec<Finding> {
-    let mut affected = state.containment.keys().filter(|name| state.hazards(name).next().is_some());
     let mut all = Vec::new();
-    for name in affected.by_ref().take(NAMED_MAX) {
+    for name in state.containment.keys() {
         all.extend(state.hazards(name).map(|(node, hazard)| {
             let cause = format!("'{name}': {}", state.describe_hazard(node, hazard));
             Finding::new(FindingKind::Containment, cause).packages([name]).members(state, [node])
         }));
     }
-    let rest: Vec<&PackageName> = affected.collect();
-    if let Some(next) = rest.first() {
-        let mut omitted = rest.iter().flat_map(|name| state.hazards(name));
-        let what = if omitted.all(|(_, hazard)| hazard.class == HazardClass::Warning) {
-            "warnings about their units"
-        } else {
-            "containment warnings (pkgctl may be unable to kill their services)"
-        };
-        let cause = format!("more packages have {what}: {}", name_list(rest.iter().copied()));
-        all.push(
-            Finding::new(FindingKind::Containment, cause).remedy(format!("see `pkgctl status {next}`")).packages(rest),
-        );
-    }
-    all
+    abridge(all, "warnings about their units or their containment")
 }
 
-/// Nodes that report an unmet requirement: in full for the first few, by package name for the rest.
+/// Nodes that report an unmet requirement.
 fn unready(state: &State) -> Vec<Finding> {
     let reports = state.switchovers.iter().flat_map(|(name, one)| one.unready.iter().map(move |report| (name, report)));
-    let mut current = reports.filter(|(_, (node, _))| state.session_of(**node).is_some());
-    let in_full = current.by_ref().take(NAMED_MAX).map(|(name, (node, why))| {
+    let current = reports.filter(|(_, (node, _))| state.session_of(**node).is_some());
+    let all = current.map(|(name, (node, why))| {
         let cause = format!("'{name}' cannot start on {}: {why}", state.name_of(*node));
         Finding::new(FindingKind::Unready, cause).packages([name]).members(state, [*node])
     });
-    let mut all: Vec<Finding> = in_full.collect();
-    let rest: BTreeSet<&PackageName> = current.map(|(name, _)| name).collect();
-    if let Some(&next) = rest.first() {
-        let cause = format!("further warnings omitted: some nodes cannot start {}", name_list(rest.iter().copied()));
-        all.push(Finding::new(FindingKind::Unready, cause).remedy(format!("see `pkgctl why {next}`")).packages(rest));
-    }
-    all
+    abridge(all.collect(), "nodes that cannot start them")
 }
 
 fn fence_failures(state: &State) -> Vec<Finding> {
-    let results = state.evidence.values().flat_map(|evidence| &evidence.probed);
-    let failures = results.filter_map(|(node, probed)| Some((*node, probed.fence_failure.as_ref()?)));
-    let current: BTreeSet<_> = failures.filter(|(node, _)| state.session_of(*node).is_some()).collect();
-    let finding = |(node, why)| {
-        Finding::new(FindingKind::FenceUnready, format!("{} {why}", state.name_of(node))).members(state, [node])
-    };
-    current.into_iter().map(finding).collect()
+    let mut affected: BTreeMap<(NodeId, &String), Vec<&PackageName>> = BTreeMap::new();
+    for (package, evidence) in &state.evidence {
+        for (node, probed) in evidence.probed.iter().filter(|(node, _)| state.session_of(**node).is_some()) {
+            if let Some(why) = &probed.fence_failure {
+                affected.entry((*node, why)).or_default().push(package);
+            }
+        }
+    }
+    let all = affected.into_iter().map(|((node, why), packages)| {
+        let finding = Finding::new(FindingKind::FenceUnready, format!("{} {why}", state.name_of(node)));
+        finding.packages(packages).members(state, [node])
+    });
+    all.collect()
 }
 
 /// The one warning for all packages that run without serving clients, and the first of them. Each has a finding about its state.
@@ -313,52 +308,8 @@ fn unreachable_packages(state: &State) -> Option<(&PackageName, String)> {
             Some((*name, format!("'{name}' is running on {node} but clients cannot reach it: {why}")))
         }
         [(first, ..), ..] => {
-            let names = name_list(all.iter().map(|(name, ..)| *name));
+            let names = name_list(&all.iter().map(|(name, ..)| (*name).clone()).collect_vec());
             Some((*first, format!("clients cannot reach {} packages: {names}; see `pkgctl status {first}`", all.len())))
         }
     }
-}
-
-fn without_standby(state: &State, local: &Local) -> Option<Finding> {
-    let barred = local.barred();
-    let occupancy = Occupancy::of(state);
-    let alone = |(name, entry, owner): (_, &PackageEntry, &Ownership)| {
-        // A package that lists one node has no standby by design. A colocated package shares the standby of its base.
-        if entry.definition.nodes.len() < 2 || !entry.definition.wishes.with.is_empty() {
-            return None;
-        }
-        let mut placement = place_among(state, entry, &barred, &occupancy).answered_only();
-        let has_standby = placement.candidates.iter().any(|candidate| candidate.node != owner.node)
-            || displacement(state, &occupancy, entry, &placement, None).is_some();
-        let has_arriving_node = placement.ruled_out.iter().any(|ruled| ruled.obstacle == Obstacle::Arriving);
-        let owner = state.nodes.get(&owner.node)?.name.clone();
-        placement.ruled_out.retain(|ruled| ruled.name != owner);
-        (!has_standby && !has_arriving_node).then_some((name, placement))
-    };
-    let all: Vec<(&PackageName, Placement)> = running(state).filter_map(alone).collect();
-    let packages = || all.iter().map(|(name, _)| *name);
-    let finding = match &all[..] {
-        [] => return None,
-        [(name, placement)] => {
-            let finding =
-                Finding::new(FindingKind::NoStandby, format!("'{name}' has no standby: {}", placement.reasons()));
-            match placement.disabled(None) {
-                Some(node) => finding.remedy(format!("`pkgctl run {name} --node {node}` makes {node} a standby")),
-                None => finding.hint(format!("see `pkgctl why {name}`")),
-            }
-        }
-        [(first, _), ..] => {
-            let cause = format!("{} packages have no standby: {}", all.len(), name_list(packages()));
-            Finding::new(FindingKind::NoStandby, cause).remedy(format!("see `pkgctl status {first}`"))
-        }
-    };
-    Some(finding.packages(packages()))
-}
-
-/// `a, b, c and 4 more`.
-fn name_list<'n>(names: impl Iterator<Item = &'n PackageName>) -> String {
-    let mut all: Vec<String> = names.map(ToString::to_string).collect();
-    let more = all.len().saturating_sub(NAMED_MAX);
-    all.truncate(NAMED_MAX);
-    if more > 0 { format!("{} and {more} more", all.join(", ")) } else { all.join(", ") }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Inputs;
+use super::voters::keeper_answers;
 use crate::api::local::{Local, LocalFacts};
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::replication::Group;
@@ -42,7 +43,12 @@ pub(super) fn findings(state: &State, Inputs { raft, local, facts, .. }: &Inputs
             Some(finding.remedy_within(". ", format!("{name} rejoins automatically when it starts"), ""))
         }
         (false, true) => {
-            let cause = format!("voters down: {name}. {}", lost_peer(state, raft, local, facts, &name));
+            let diagnosis = if keeper_answers(local, peer) && !facts.spares_peer && raft.fatal.is_none() {
+                ". It is still running and answers over UDP, so check its agent, the TCP port and the MTU first"
+            } else {
+                ""
+            };
+            let cause = format!("voters down: {name}. {}{diagnosis}", lost_peer(state, raft, local, facts, &name));
             Some(
                 Finding::new(FindingKind::VotersDown, cause)
                     .critical()

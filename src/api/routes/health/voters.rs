@@ -97,7 +97,8 @@ fn absent_voters(state: &State, local: &Local, answering: &BTreeSet<NodeId>) -> 
     if absent.is_empty() {
         return Vec::new();
     }
-    let unheard: Vec<NodeId> = absent.iter().filter(|id| answering.contains(id)).copied().collect();
+    let is_running = |id: &NodeId| keeper_answers(local, *id);
+    let unheard: Vec<NodeId> = absent.iter().filter(|id| answering.contains(id) && !is_running(id)).copied().collect();
     let left = voters - absent.len();
     let reachable = Tolerance::of(state, live_voters(state, local).into_iter().chain(unheard.clone()).collect());
     if left < majority(voters) && reachable.has_quorum() {
@@ -112,6 +113,8 @@ fn absent_voters(state: &State, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let name = |id: &NodeId| {
         if unheard.contains(id) {
             format!("{} ({})", state.name_of(*id), keeper_diagnosis(state, &[*id]))
+        } else if is_running(id) {
+            format!("{} ({})", state.name_of(*id), agent_diagnosis(state, *id))
         } else {
             state.name_of(*id)
         }
@@ -119,7 +122,9 @@ fn absent_voters(state: &State, local: &Local, answering: &BTreeSet<NodeId>) -> 
     let down = absent.iter().map(name).join(", ");
     let who = names(state, &absent);
     let finding = |effect: &str| {
-        let remedy = if unheard.is_empty() {
+        let remedy = if absent.iter().all(is_running) {
+            format!("check `systemctl status pkgctl-agent`, the firewall and the MTU on {who}")
+        } else if unheard.is_empty() {
             restore_or_remove(&who)
         } else {
             format!("check the keeper and firewall of {who}")
@@ -161,6 +166,20 @@ fn keeper_diagnosis(state: &State, nodes: &[NodeId]) -> String {
     format!("{who}: a firewall at either end is blocking UDP port {port}, or the keeper has stopped")
 }
 
+/// Whether the node's keeper answers this one over UDP. That is known only while this keeper renews its own lease.
+pub(super) fn keeper_answers(local: &Local, node: NodeId) -> bool {
+    local.lease.is_live() && local.lease.left > Millis(0) && local.lease.answering.contains(&node)
+}
+
+/// Explains why a node has no lease although its keeper answers. Only its agent can request one, over TCP.
+fn agent_diagnosis(state: &State, node: NodeId) -> String {
+    let port = state.nodes.get(&node).map_or(0, |node| node.address.port());
+    format!(
+        "it is running and answers over UDP, but has no lease: its agent has stopped, a firewall is blocking TCP port \
+         {port}, or the network drops full-size packets because of an MTU mismatch"
+    )
+}
+
 /// Findings about members that run, but do not take part in Raft.
 pub(super) fn members(state: &State, Inputs { local, raft, leader, facts, stale, .. }: &Inputs) -> Vec<Finding> {
     let apart: Vec<NodeId> = local.lease.apart.keys().copied().collect();
@@ -194,8 +213,14 @@ pub(super) fn members(state: &State, Inputs { local, raft, leader, facts, stale,
             "{name}'s agent is not responding: its packages keep running for a limited time (`agent_grace`), but the \
              node cannot vote or start packages"
         );
-        let remedy = format!("run `systemctl status pkgctl-agent` on {name}");
-        Finding::new(FindingKind::Agent, cause).aside(remedy).members(state, [id])
+        let remedy =
+            format!("run `systemctl status pkgctl-agent` on {name}; if it runs, check the TCP port and the MTU");
+        // Their health checks have no results meanwhile.
+        let owned = state.packages.iter().filter(|(_, it)| it.owner.as_ref().is_some_and(|owner| owner.node == id));
+        Finding::new(FindingKind::Agent, cause)
+            .aside(remedy)
+            .packages(owned.map(|(package, _)| package))
+            .members(state, [id])
     }));
     all.extend(reverted.iter().map(|id| {
         let cause = format!(

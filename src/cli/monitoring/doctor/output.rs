@@ -32,7 +32,7 @@ pub(super) struct Line {
 
 /// Which advice of one kind is printed only once.
 enum Grouping {
-    /// The kind covers several causes, or the agent limits its number.
+    /// The kind covers several causes, or there are few findings of it.
     None,
     All,
     SameRemedy,
@@ -98,16 +98,20 @@ fn classify(finding: &Finding) -> (&'static str, Grouping) {
         FindingKind::Degraded if finding.is_problem => ("replica", Grouping::None),
         FindingKind::ReplicaRisk => ("replica", Grouping::SameRemedy),
         FindingKind::SplitBrain => ("split-brain", Grouping::None),
-        FindingKind::Stranded | FindingKind::FailedStandby => ("standby", Grouping::All),
+        FindingKind::Stranded | FindingKind::FailedStandby | FindingKind::Disabled => ("standby", Grouping::All),
         FindingKind::StopOwed => ("stop", Grouping::None),
         FindingKind::Untried | FindingKind::Unmovable | FindingKind::Unvalidated => ("unverified", Grouping::All),
         FindingKind::ManualFailover => ("guarantee", Grouping::None),
         FindingKind::Version => ("version", Grouping::None),
-        FindingKind::Degraded | FindingKind::Restarted => ("status", Grouping::All),
+        FindingKind::CheckFailed | FindingKind::CheckOverdue => ("package", Grouping::All),
+        FindingKind::Containment
+        | FindingKind::Degraded
+        | FindingKind::NoStandby
+        | FindingKind::Restarted
+        | FindingKind::Unready => ("status", Grouping::All),
         FindingKind::Agent
         | FindingKind::Certificate
         | FindingKind::ClusterChange
-        | FindingKind::Containment
         | FindingKind::FailoverOff
         | FindingKind::FenceUnready
         | FindingKind::Keeper
@@ -115,10 +119,8 @@ fn classify(finding: &Finding) -> (&'static str, Grouping) {
         | FindingKind::Network
         | FindingKind::NoLeader
         | FindingKind::NoNotifyTarget
-        | FindingKind::NoStandby
         | FindingKind::NotificationLost
         | FindingKind::Standalone
-        | FindingKind::Unready
         | FindingKind::Watchdog
         | FindingKind::Other => ("status", Grouping::None),
     }

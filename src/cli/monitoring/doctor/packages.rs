@@ -6,7 +6,7 @@ use super::list;
 use super::survey::{Survey, active};
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::marker::Marker;
-use crate::engine::replication::{ReplicaStatus, ReplicaView, Warning};
+use crate::engine::replication::{ReplicaView, Warning};
 use crate::engine::view::PackageView;
 use crate::package::kind::Guarantee;
 use crate::package::{NodeName, PackageName};
@@ -120,21 +120,12 @@ fn readiness(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     findings
 }
 
-/// Replication that can lose writes, and other risks of the copies. The agent reports the copies that cannot take over.
+/// The risks of the copies. The agent reports the copies that cannot take over.
 fn replicas(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let copies = survey.replicas.iter().filter(|copy| copy.package == view.name);
-    let risks = copies.flat_map(|copy| asynchronous(copy).into_iter().chain(copy_warnings(copy)));
+    let risks = copies.flat_map(copy_warnings);
     // A copy's warnings include a broken link and those of Redis, which the agent also reports.
     risks.filter(|risk| survey.findings.iter().all(|known| known.cause != risk.cause)).collect()
-}
-
-fn asynchronous(copy: &ReplicaView) -> Option<Finding> {
-    let is_healthy = copy.is_ready() && copy.problem.is_none();
-    (is_healthy && copy.status == ReplicaStatus::Following && !copy.follower).then(|| {
-        let message = format!("the copy of '{}' on {} is {}", copy.package, copy.node, copy.summary());
-        let remedy = "replication is asynchronous, so a failover can lose the latest writes";
-        Finding::advice(FindingKind::ReplicaRisk, message, remedy)
-    })
 }
 
 fn copy_warnings(copy: &ReplicaView) -> Vec<Finding> {

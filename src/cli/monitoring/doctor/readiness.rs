@@ -8,8 +8,8 @@ use crate::engine::fence::call::FenceSaid;
 use crate::engine::output::quoted;
 use crate::engine::placement::readiness::{Cause, ReadinessView, Verdict};
 use crate::engine::view::PackageView;
-use crate::package::NodeName;
 use crate::package::kind::Guarantee;
+use crate::package::{NodeName, On};
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let mut findings: Vec<Finding> = survey.verdicts.iter().filter_map(|one| unreachable(survey, one)).collect();
@@ -47,10 +47,12 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let mut findings = Vec::new();
     let untried = list(untried(view, &survey.verdicts).map(|one| &one.node));
     if !untried.is_empty() {
-        let message = format!(
-            "the current definition of '{name}' has never run on {untried}; probes cover neither firewall rules \
-             nor the content that it serves"
-        );
+        let what = if view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
+            format!("the current definition of '{name}' has never had {untried} as its owner")
+        } else {
+            format!("the current definition of '{name}' has never run on {untried}")
+        };
+        let message = format!("{what}; probes cover neither firewall rules nor the content that it serves");
         let (kind, remedy) = match survey.test_moves.get(name) {
             Some(node) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
             None => (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`")),

@@ -3,6 +3,7 @@
 use std::assert_matches;
 
 use super::*;
+use crate::engine::check_warning::{CheckProblem, CheckWarning};
 use crate::engine::event::{ResourceStep, StepEnd};
 use crate::engine::everywhere::{LocalHealth, LocalReport};
 use crate::engine::recovery::{PastFailure, PendingKill, RestartReport};
@@ -117,4 +118,28 @@ fn an_every_node_resource_that_is_left_unhealthy_on_the_owner_does_not_serve() {
     log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report: Some(report), steps: Vec::new() });
     assert_not_serving(&log, CAUSE);
     assert_eq!(log.event_kinds(before), ["ill"], "the history records the outage");
+}
+
+#[test]
+fn a_package_serves_during_a_move_until_its_owner_begins_to_stop_it() {
+    let (mut log, token) = running_at(Level::EIGHTH);
+    log.say(Command::MovePackage { package: p1(), token, to: log.nodes[1], why: "asked by root".into() });
+    assert_eq!(service(&log), Service::Serving);
+    report(&mut log, token, Phase::Stopping, ResourceState::Up);
+    assert_matches!(service(&log), Service::InTransition { .. });
+}
+
+#[test]
+fn a_check_warning_is_no_event_and_ends_with_its_ownership() {
+    let (mut log, token) = running_at(Level::EIGHTH);
+    let resource = ResourceName::new("program").unwrap();
+    let warnings = vec![CheckWarning { resource, token, problem: CheckProblem::Overdue, why: String::new() }];
+    let before = log.state.applied;
+    log.say(Command::ReportChecks { package: p1(), node: log.nodes[0], warnings });
+    let count = |log: &Log| log.state.current_check_warnings(&log.state.packages[&p1()]).len();
+    assert_eq!((count(&log), service(&log)), (1, Service::Serving));
+    assert!(log.event_kinds(before).is_empty());
+    log.release(0, token, ReleaseOutcome::Stopped);
+    log.assign(0);
+    assert_eq!(count(&log), 0);
 }

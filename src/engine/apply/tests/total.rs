@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::standalone::gone_standalone;
 use super::*;
+use crate::engine::check_warning::{CheckProblem, CheckWarning};
 use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
 use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
 use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
@@ -244,6 +245,11 @@ fn owners() -> impl Strategy<Value = Command> {
         (package_name(), number()).prop_map(|(package, id)| Command::EndStopWait { package, session: SessionId(id) }),
         package_name().prop_map(|package| Command::WarnOfMaintenance {
             scope: crate::engine::maintenance::Scope::Package(package)
+        }),
+        (package_name(), number(), ".{0,600}", 0..300usize).prop_map(|(package, node, why, count)| {
+            let resource = ResourceName::new("program").unwrap();
+            let warning = CheckWarning { resource, token: Token::NONE, problem: CheckProblem::Overdue, why };
+            Command::ReportChecks { package, node: NodeId(node), warnings: vec![warning; count] }
         }),
         (package_name(), number(), 0..300usize).prop_map(|(package, token, resources)| {
             let count = RestartCount { resource: ResourceName::new("program").unwrap(), recent: 1, remaining: 2 };

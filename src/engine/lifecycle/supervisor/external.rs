@@ -201,10 +201,10 @@ impl Supervisor {
         let was_up = slot.is_up();
         let mut note = None;
         let finding = match activity {
-            _ if slot.external.has_pending_exit() => Finding::Unknown,
+            _ if slot.external.has_pending_exit() => Finding::Unknown { why: "the unit has exited".to_owned() },
             _ if slot.external.awaits_upgrade() => {
                 note = work.continue_upgrade(index, activity, now);
-                Finding::Unknown
+                Finding::Unknown { why: "the unit is being upgraded".to_owned() }
             }
             _ if finding == Finding::Well => {
                 slot.external.passed_us = began_us;
@@ -218,7 +218,9 @@ impl Supervisor {
                 }
                 finding
             }
-            Some(UnitActivity::Stopping { ago }) if ago < slot.resource.stop_timeout.duration() => Finding::Unknown,
+            Some(UnitActivity::Stopping { ago }) if ago < slot.resource.stop_timeout.duration() => {
+                Finding::Unknown { why: "systemd is stopping the unit".to_owned() }
+            }
             // The leash is still open if the agent has restarted during the wait, or if a timer's job is running.
             Some(UnitActivity::Upgrading { manager }) if slot.may_await_upgrade() => {
                 return self.await_upgrade(name, token, manager, now);

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::progress::MAINTENANCE_NOTE;
+use super::warnings::RecentChecks;
 use super::{Action, Duty, Phase, ResourceReport, ResourceState, Slot, Supervisor, Work};
 use crate::engine::backoff::Backoff;
 use crate::engine::marker::Marker;
@@ -26,8 +27,8 @@ pub enum Finding {
     Ill { why: String },
     /// The resource is definitely not running.
     Gone { why: String },
-    /// Inconclusive: the machine stalled during the check, so a late response proves nothing.
-    Unknown,
+    /// Inconclusive: the check could not be run, or its result says nothing about the resource.
+    Unknown { why: String },
 }
 
 /// The health check state of one resource.
@@ -58,6 +59,7 @@ pub(super) struct Health {
     pub(super) unhealthy_since: Option<VoterTime>,
     /// Checks that must still pass before a changed check is known to work.
     unverified: u8,
+    pub(super) recent: RecentChecks,
 }
 
 impl Health {
@@ -85,6 +87,7 @@ impl Health {
         if has_check {
             // A pending result belongs to the previous check.
             (self.unverified, self.failed, self.next_at) = (1 + u8::from(self.in_flight), 0, Some(now));
+            self.recent = RecentChecks::default();
         } else {
             *self = Self { is_unhealthy: self.is_unhealthy, ..Self::default() };
         }
@@ -167,6 +170,7 @@ impl Work {
     fn next_check(&mut self, now: VoterTime) -> Option<Action> {
         let slot = self.slots.iter_mut().find(|slot| slot.is_check_due(now))?;
         slot.health.in_flight = true;
+        slot.health.recent.begin(now);
         Some(Action::Check { resource: slot.resource.clone(), token: self.token, session: self.session })
     }
 
@@ -232,16 +236,19 @@ impl Supervisor {
         // An adopted resource has no previous result, so its first one is reported.
         let previous = slot.health.next_at.map(|_| slot.health.last_error.clone());
         slot.health.in_flight = false;
+        slot.health.recent.end(&finding, now);
         slot.health.next_at = Some(now + check.every.duration());
         slot.health.last_error = match &finding {
             Finding::Well => None,
             Finding::Ill { why } | Finding::Gone { why } => Some(why.clone()),
-            Finding::Unknown => slot.health.last_error.take(),
+            Finding::Unknown { .. } => slot.health.last_error.take(),
         };
         slot.health.unverified = slot.health.unverified.saturating_sub(u8::from(finding == Finding::Well));
         slot.health.is_gone = matches!(finding, Finding::Gone { .. });
         match (finding, slot.health.awaits_first_check()) {
-            (Finding::Unknown, _) => slot.health.next_at = Some(now + INCONCLUSIVE_RETRY.min(check.every.duration())),
+            (Finding::Unknown { .. }, _) => {
+                slot.health.next_at = Some(now + INCONCLUSIVE_RETRY.min(check.every.duration()))
+            }
             (_, false) if slot.resource.uses_provider() => {
                 if previous.as_ref() != Some(&slot.health.last_error) {
                     let last_error =
@@ -281,6 +288,7 @@ impl Supervisor {
                     slot.health.failing_since = Some(now);
                 }
                 slot.health.failed += 1;
+                slot.health.recent.count_failure(slot.health.failed.min(check.failures), &why, now);
                 if slot.health.is_gone || slot.health.failed >= check.failures {
                     self.became_unhealthy(name, &why, now);
                 }

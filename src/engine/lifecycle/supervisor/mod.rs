@@ -7,7 +7,7 @@
 //!
 //! A package is reported as `running` once all resources are up *and* its programs have stayed up for a minimum time
 //! (`restarts`). That wait delays only the report. A resource with a `check` is up once the check passes, and is then
-//! checked periodically (`health`).
+//! checked periodically (`health`). A failed or missing result is a warning before it has any effect (`warnings`).
 //!
 //! Every-node resources have a separate supervisor on each node. It has no ownership to release, and retries
 //! indefinitely.
@@ -30,6 +30,7 @@ mod restarts;
 mod steering;
 mod transitions;
 mod update;
+mod warnings;
 
 pub(crate) use self::duty::why_stopped;
 #[doc(hidden)]

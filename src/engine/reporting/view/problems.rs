@@ -3,6 +3,7 @@
 use crate::engine::everywhere::resources_on;
 use crate::engine::placement::hook_failures::reported_by_owner;
 use crate::engine::placement::unreached;
+use crate::engine::replication::Group;
 use crate::engine::state::{Ownership, PackageEntry, Phase, ResourceState};
 use crate::engine::{State, steering};
 
@@ -12,10 +13,21 @@ pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -
     Some(with_pending_kill(state, entry, why))
 }
 
+/// Whether the owner has not begun the stop that is due, as while it waits for a dependent package, and still serves clients.
+/// The states of the resources do not tell, because the report that begins a stop still has them as up.
+pub(super) fn is_still_serving(state: &State, entry: &PackageEntry, owner: &Ownership) -> bool {
+    entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
+        && !state.service_problems.is_unresponsive(owner.session)
+        && unserved(state, entry, owner).is_none()
+}
+
 /// Why clients would not be served even if all of the owner's resources were up. Only the first of these causes a move.
 pub(in crate::engine) fn access_problem(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
     let name = &entry.definition.name;
     if let Some(why) = unreached(state, entry, owner.node) {
+        return Some(why);
+    }
+    if let Some(why) = Group::of(state, entry).and_then(|group| group.write_refusal(owner.node)) {
         return Some(why);
     }
     if let Some(why) = steering::unconfirmed(entry) {

@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::hook_failures::HookFailure;
 use super::unreached;
 use crate::engine::dependencies::colocated_bases;
+use crate::engine::everywhere::{self, LocalHealth};
 use crate::engine::replication::Group;
 use crate::engine::state::{PackageEntry, Phase};
 use crate::engine::{LogIndex, NodeId, State};
 use crate::package::probe::{Listener, NodeRole, Probe, probes};
-use crate::package::{NodeName, Package, PackageName, ResourceName};
+use crate::package::{NodeName, On, Package, PackageName, Resource, ResourceName};
 
 /// Limits the size of a log entry.
 pub(crate) const RESULTS_MAX: usize = 128;
@@ -76,7 +77,7 @@ pub(crate) struct ReadinessView {
     pub node: NodeName,
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// The current definition has run on the node.
+    /// The current definition has run on the node. A service that runs on every node has, without owning its addresses.
     pub has_run: bool,
 }
 
@@ -150,12 +151,22 @@ pub(crate) fn verdicts(state: &State) -> Vec<ReadinessView> {
                     package: package.clone(),
                     node: node.name.clone(),
                     verdict: verdict(state, entry, *id),
-                    has_run: (is_running && owner == Some(*id)) || ran == Some(&entry.revision),
+                    has_run: (is_running && owner == Some(*id))
+                        || ran == Some(&entry.revision)
+                        || runs_whole_service(state, entry, *id),
                 });
             }
         }
     }
     all
+}
+
+/// Whether the current service is healthy on the node, and a takeover would only direct the clients to it.
+fn runs_whole_service(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
+    let directs_clients = |it: &Resource| it.kind.hold().address().is_some() || it.kind.spec().steering().is_some();
+    entry.definition.resources.iter().all(|resource| resource.on == On::EveryNode || directs_clients(resource))
+        && everywhere::condition(entry, node) == Some(LocalHealth::Well)
+        && !everywhere::awaits_update(state, entry, node)
 }
 
 impl State {

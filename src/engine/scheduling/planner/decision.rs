@@ -215,6 +215,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportPowerOff { .. }
         | Command::ReportNotifier { .. }
         | Command::ReportRestarts { .. }
+        | Command::ReportChecks { .. }
         | Command::MoveDisplacing { .. }
         | Command::ReportPeers { .. }
         | Command::ReportLinks { .. }

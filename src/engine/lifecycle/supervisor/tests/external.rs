@@ -14,6 +14,10 @@ fn unit() -> Arc<Package> {
     Arc::new(parse("p", text).unwrap())
 }
 
+fn unknown() -> Finding {
+    Finding::Unknown { why: "not run".into() }
+}
+
 fn ill() -> Finding {
     Finding::Ill { why: "nothing listens".into() }
 }
@@ -70,7 +74,7 @@ impl Host {
         assert!(host.exit(UPGRADING));
         assert!(host.bench.last_note().contains("waiting up to 10 min for dpkg"));
         host.reopen();
-        host.check(Finding::Unknown, Some(UPGRADING));
+        host.check(unknown(), Some(UPGRADING));
         assert_eq!(host.bench.due(), "nothing");
         host
     }
@@ -84,9 +88,9 @@ impl Host {
 #[test]
 fn a_unit_that_dpkg_stopped_is_started_when_dpkg_has_finished() {
     let mut host = Host::upgrading();
-    host.check(Finding::Unknown, None);
+    host.check(unknown(), None);
     assert_eq!(host.bench.due(), "nothing");
-    host.check(Finding::Unknown, Some(UnitActivity::Stopped));
+    host.check(unknown(), Some(UnitActivity::Stopped));
     assert_eq!(host.bench.due(), "start db");
     assert!(!host.has_failed());
 }
@@ -95,11 +99,11 @@ fn a_unit_that_dpkg_stopped_is_started_when_dpkg_has_finished() {
 fn a_long_wait_becomes_an_outage_and_then_ends() {
     let mut host = Host::upgrading();
     host.pass(UPGRADE_GRACE);
-    host.check(Finding::Unknown, Some(UPGRADING));
+    host.check(unknown(), Some(UPGRADING));
     assert_eq!(host.bench.supervisor.reports().pop().unwrap().phase, Phase::Starting);
     assert_eq!(host.bench.due(), "nothing");
     host.pass(UPGRADE_WAIT_MAX);
-    host.check(Finding::Unknown, Some(UPGRADING));
+    host.check(unknown(), Some(UPGRADING));
     assert_eq!(host.bench.due(), "start db");
 }
 
@@ -130,7 +134,7 @@ fn a_move_ends_the_wait_and_maintenance_outlasts_it() {
 
     let mut host = Host::upgrading();
     host.bench.give(Input::Duty(Duty::Own { token: TOKEN, session: SESSION, definition: unit(), hands_off: true }));
-    host.check(Finding::Unknown, Some(UnitActivity::Stopped));
+    host.check(unknown(), Some(UnitActivity::Stopped));
     assert_eq!(host.bench.due(), "nothing");
     host.bench.give(Input::Duty(own(&unit())));
     assert_eq!(host.bench.due(), "start db");

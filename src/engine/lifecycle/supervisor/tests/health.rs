@@ -2,6 +2,7 @@
 
 use super::super::Finding;
 use super::*;
+use crate::engine::check_warning::CheckProblem;
 use crate::package::{Check, Question};
 
 /// The web server is checked every 10 s, and is unhealthy after three consecutive failures.
@@ -117,15 +118,76 @@ fn only_consecutive_failures_cause_a_restart_in_place() {
     assert_eq!(bench.settle(), Vec::<String>::new());
 }
 
+fn problems(bench: &Bench) -> Vec<CheckProblem> {
+    bench.supervisor.check_warnings(bench.now).iter().map(|warning| warning.problem).collect()
+}
+
 #[test]
-fn a_check_during_a_stall_is_ignored() {
+fn an_inconclusive_check_is_repeated_and_is_a_warning_after_three_intervals() {
     let mut bench = Bench::healthy(3);
     bench.next();
-    for _ in 0..10 {
-        bench.complete_check(Finding::Unknown);
+    bench.complete_check(Finding::Well);
+    let overdue_at = bench.now + Duration::from_secs(30);
+    bench.next();
+    while bench.now < overdue_at {
+        bench.complete_check(Finding::Unknown { why: "no token".into() });
         assert_eq!(bench.due(), "nothing");
+        assert_eq!(problems(&bench), []);
+        assert_eq!(bench.supervisor.check_warnings_change_at(bench.now), Some(overdue_at));
         assert_eq!(bench.next(), Duration::from_millis(500));
     }
+    assert_eq!(problems(&bench), [CheckProblem::Overdue]);
+    assert_eq!(bench.supervisor.check_warnings(bench.now)[0].why, "no token");
+    bench.complete_check(Finding::Well);
+    assert_eq!(problems(&bench), []);
+}
+
+#[test]
+fn a_check_that_never_returns_is_a_warning() {
+    let mut bench = Bench::healthy(3);
+    bench.next();
+    assert_eq!(bench.due(), "check web");
+    assert_eq!(problems(&bench), []);
+    bench.now = bench.supervisor.check_warnings_change_at(bench.now).unwrap();
+    assert_eq!(problems(&bench), [CheckProblem::Overdue]);
+}
+
+#[test]
+fn failed_checks_are_counted_in_a_warning_until_one_passes_or_the_resource_is_unhealthy() {
+    let mut bench = Bench::healthy(3);
+    for is_last_run in [false, true] {
+        for count in [1, 2] {
+            bench.next();
+            bench.fail_check();
+            assert_eq!(problems(&bench), [CheckProblem::Failed { count, limit: 3 }]);
+        }
+        bench.next();
+        if is_last_run {
+            bench.fail_check();
+        } else {
+            bench.complete_check(Finding::Well);
+        }
+        assert_eq!(problems(&bench), []);
+    }
+    assert_eq!(bench.due(), "stop web");
+}
+
+#[test]
+fn an_alternating_check_has_one_lasting_warning() {
+    let mut bench = Bench::healthy(3);
+    let mut reports = Vec::new();
+    for round in 0..50 {
+        for finding in [Finding::Ill { why: format!("error {round}") }, Finding::Well] {
+            bench.next();
+            bench.complete_check(finding);
+            reports.push(bench.supervisor.check_warnings(bench.now));
+        }
+    }
+    reports.dedup();
+    assert_eq!(reports.len(), 5, "{reports:?}");
+    assert_eq!(problems(&bench), [CheckProblem::Intermittent { count: 1, limit: 3 }]);
+    bench.now = bench.supervisor.check_warnings_change_at(bench.now).unwrap();
+    assert_eq!(problems(&bench), []);
 }
 
 #[test]
