@@ -83,7 +83,8 @@ fn an_outage_without_quorum_has_its_real_beginning_and_cause_on_every_node() {
 #[lab]
 fn the_history_names_a_failed_restart_a_planned_restart_and_a_shutdown() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]) else { return };
-    ["n2", "n3"].iter().for_each(|node| bench.join(node));
+    bench.join("n2");
+    bench.join("n3");
     // Only the program's second start fails.
     let scratch = bench.lab.scratch().display();
     let script = format!("mkdir {scratch}/first || ! mkdir {scratch}/second || exit 7; exec sleep 1000");

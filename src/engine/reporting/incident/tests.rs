@@ -367,7 +367,9 @@ fn batches_give_the_same_incidents_in_order_and_hold_few_of_them() {
         events.extend((second == 7000).then(|| of("slow", format!("{} running n2", at + 2))));
     }
     let (mut whole, mut batched) = (Incidents::default(), Incidents::default());
-    events.iter().for_each(|event| whole.read(event));
+    for event in &events {
+        whole.read(event);
+    }
     let mut streamed = Vec::new();
     for batch in events.chunks(333) {
         streamed.extend(batched.read_batch(batch, |_| true));
