@@ -22,6 +22,8 @@ use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
 /// An update or restart that has not touched the owner's resources for this long is complete.
 const PLANNED_WITHIN_MS: u64 = 60 * 60 * 1000;
+/// Once there is quorum, the session of a keeper that has restarted ends within this time.
+const SESSION_ENDS_WITHIN_MS: u64 = 60_000;
 
 /// Builds incidents from events, which must be read in log order.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +46,7 @@ struct PackageTracker {
     down_since: Option<WallMillis>,
     /// The current downtime may have begun before `down_since`.
     is_start_unknown: bool,
-    /// Set if the current downtime began with the end of the owner's session.
+    /// The first end of an owner's session in the current downtime.
     owner_loss: Option<OwnerLoss>,
     /// The worst promotion of the open incident.
     writes: Option<Writes>,
@@ -79,14 +81,8 @@ impl Incidents {
         let first = || PackageTracker { owner: previous_owner(event).cloned(), ..PackageTracker::default() };
         let tracker = self.packages.entry(package.clone()).or_insert_with(first);
         self.over.extend(tracker.take_stale_planned(event.wall).map(IncidentRecord::from));
-        // If the package was already down, its downtime has a known start.
-        if let Some(owner) = tracker.owner.clone()
-            && matches!(event.stored_kind(), EventKind::TakenOver | EventKind::Unowned)
-            && tracker.down_since.is_none()
-        {
-            tracker.is_start_unknown |= !self.expiries.is_timed(event);
-            tracker.owner_loss =
-                Some(OwnerLoss { index: event.index, at: event.wall, owner, owned_since: tracker.owned_since });
+        if matches!(event.stored_kind(), EventKind::TakenOver | EventKind::Unowned) {
+            tracker.lose_owner(event, self.expiries.is_timed(event));
         }
         self.over.extend(tracker.read_planned(package, event).map(IncidentRecord::from));
         let over = tracker.read(package, event, self.expiries.timeline(event));
@@ -147,6 +143,22 @@ fn previous_owner(event: &Event) -> Option<&NodeName> {
 }
 
 impl PackageTracker {
+    /// Called when the owner's session has ended. `is_timed` says whether its last heartbeat is known.
+    fn lose_owner(&mut self, event: &Event, is_timed: bool) {
+        let Some(owner) = self.owner.clone() else { return };
+        // An owner that has rebooted can report its every-node resources before its old session ends. That is no restart.
+        if self.is_start_unknown {
+            self.open.take_if(|open| {
+                let is_recent = event.wall.0 < open.since.0.saturating_add(SESSION_ENDS_WITHIN_MS);
+                open.kind == IncidentKind::Restart && open.phases.is_empty() && is_recent
+            });
+        }
+        // If the package was already down, its downtime has a known start.
+        self.is_start_unknown |= self.down_since.is_none() && !is_timed;
+        let owned_since = self.owned_since;
+        self.owner_loss.get_or_insert(OwnerLoss { index: event.index, at: event.wall, owner, owned_since });
+    }
+
     /// Adds what the tracker knows to an incident that was open until now.
     fn record(&mut self, incident: Incident) -> IncidentRecord {
         // A switchover hands over all writes, unless it is known not to.
@@ -435,7 +447,7 @@ impl PackageTracker {
             None => Vec::new(),
         };
         if kind == IncidentKind::Failover {
-            self.down_since = self.down_since.or(Some(since));
+            self.down_since = Some(self.down_since.map_or(since, |earlier| earlier.min(since)));
         }
         let next = Incident {
             id: event.index,

@@ -128,6 +128,9 @@ impl Reason {
                 };
                 left(cause, next)
             }
+            Reason::Unreached { owner, next, .. } if !self.is_failover() => {
+                left(format!("moved off {owner} for a planned restart"), next)
+            }
             Reason::Unreached { owner, why, next } => {
                 left(format!("moved off {owner}, which could not serve clients (at that time: {why})"), next)
             }

@@ -1,5 +1,6 @@
 //! A healthy cluster raises nothing during an hour of planned moves, drains, restarts and updates.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,11 +54,14 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     sleep(OPERATION).await;
 
     let (begun, since) = (now(), state(world).await?.applied);
+    let mut raised = BTreeMap::new();
     while Duration::from_nanos(now() - begun) < LASTS {
-        operate(world, &mut chance).await?;
+        raised.extend(operate(world, &mut chance).await?);
         sleep(world.pause(0, PAUSE_MAX_US)).await;
     }
-    check_history(world, since).await
+    let mut problems: Vec<String> = raised.into_iter().map(|(cause, when)| format!("{cause} ({when})")).collect();
+    problems.extend(check_history(world, since).await.err());
+    if problems.is_empty() { Ok(()) } else { Err(format!("planned work has raised: {}", problems.join("\n"))) }
 }
 
 async fn state(world: &World) -> Result<State, String> {
@@ -77,7 +81,8 @@ fn package(number: usize, version: LogIndex) -> Result<Package, String> {
     parse(name, &text).map_err(|error| format!("invalid package: {error:?}"))
 }
 
-async fn operate(world: &World, chance: &mut Random) -> Result<(), String> {
+/// Returns the causes of the warnings meanwhile, each with its time.
+async fn operate(world: &World, chance: &mut Random) -> Result<BTreeMap<String, String>, String> {
     let state = state(world).await?;
     let running: Vec<_> = state.packages.values().filter(|entry| entry.owner.is_some()).collect();
     if running.len() != PACKAGES.len() + 1 {
@@ -105,24 +110,35 @@ async fn operate(world: &World, chance: &mut Random) -> Result<(), String> {
             vec![Command::DefinePackage { definition, replaces }]
         }
     };
+    let mut raised = BTreeMap::new();
     for command in commands {
         world.log(format_args!("operator: {command:?}"));
         setup::submit(world, command).await?;
-        watch_findings(world, chance).await?;
+        watch_findings(world, chance, &mut raised).await?;
     }
-    Ok(())
+    Ok(raised)
 }
 
 /// Samples the findings at intervals that grow, because most of an operation happens at its beginning.
-async fn watch_findings(world: &World, chance: &mut Random) -> Result<(), String> {
+async fn watch_findings(
+    world: &World,
+    chance: &mut Random,
+    raised: &mut BTreeMap<String, String>,
+) -> Result<(), String> {
     let begun = now();
     while Duration::from_nanos(now() - begun) < OPERATION {
         sleep(Duration::from_nanos(chance.below(20_000_000 + (now() - begun) / 2))).await;
         let process = members::any_agent(world).ok_or("no agent runs")?;
         let agent = process.agent().ok_or("no agent runs")?;
         let findings = process.ask(REQUEST, async move { findings_of(&agent).await }).await.ok_or("no findings")?;
-        if let Some(finding) = findings.iter().find(|finding| finding.severity > Severity::Info) {
-            return Err(format!("planned work has raised {}", serde_json::json!(finding)));
+        for finding in findings.into_iter().filter(|finding| finding.severity > Severity::Info) {
+            // The kind is public only as JSON. A drained node reminds the operator to undrain it.
+            let kind = serde_json::json!(finding)["kind"].take();
+            if kind != "drained" {
+                let when =
+                    format!("{:?} after the command, at {} ms", Duration::from_nanos(now() - begun), now() / crate::MS);
+                raised.insert(format!("{} {kind}: {}", finding.severity.word(), finding.cause), when);
+            }
         }
     }
     Ok(())
@@ -131,14 +147,14 @@ async fn watch_findings(world: &World, chance: &mut Random) -> Result<(), String
 async fn check_history(world: &World, since: LogIndex) -> Result<(), String> {
     let events = history::read(world, Scan { after: since, ..Scan::default() }).await?;
     if let Some(notice) = Choice::default().notices(events.iter(), since).first() {
-        return Err(format!("planned work has notified {notice:?}"));
+        return Err(format!("{notice:?}"));
     }
     let process = members::any_agent(world).ok_or("no agent runs")?;
     let agent = process.agent().ok_or("no agent runs")?;
     let all = process.ask(REQUEST, incidents_of(agent)).await.ok_or("the history cannot be read")?;
     let incidents = all.as_array().ok_or("the history is no list")?;
     match incidents.iter().find(|one| one["kind"] == "failover" || one["away_is_lower_bound"] == true) {
-        Some(failover) => Err(format!("planned work is in the history as {failover}")),
+        Some(failover) => Err(format!("the incident {failover}")),
         None if incidents.len() < 50 => Err(format!("an hour of work has left only {} incidents", incidents.len())),
         None => Ok(()),
     }

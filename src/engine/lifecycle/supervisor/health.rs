@@ -236,6 +236,7 @@ impl Supervisor {
         // An adopted resource has no previous result, so its first one is reported.
         let previous = slot.health.next_at.map(|_| slot.health.last_error.clone());
         slot.health.in_flight = false;
+        let began_at = slot.health.recent.began_at().unwrap_or(now);
         slot.health.recent.end(&finding, now);
         slot.health.next_at = Some(now + check.every.duration());
         slot.health.last_error = match &finding {
@@ -285,7 +286,8 @@ impl Supervisor {
             }
             (Finding::Ill { why } | Finding::Gone { why }, false) => {
                 if slot.health.failed == 0 || slot.health.failing_since.is_none() {
-                    slot.health.failing_since = Some(now);
+                    // A hung service has been down for the whole timeout.
+                    slot.health.failing_since = Some(began_at);
                 }
                 slot.health.failed += 1;
                 slot.health.recent.count_failure(slot.health.failed.min(check.failures), &why, now);

@@ -87,6 +87,11 @@ impl RecentChecks {
         self.result_at.get_or_insert(now);
     }
 
+    /// When the check in progress began.
+    pub(super) fn began_at(&self) -> Option<VoterTime> {
+        self.began_at
+    }
+
     /// Called for every check that has ended.
     pub(super) fn end(&mut self, finding: &Finding, now: VoterTime) {
         self.began_at = None;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use itertools::Itertools;
 
-use super::{IncidentPhase, IncidentRecord, PhaseKind};
+use super::{IncidentPhase, IncidentRecord, PhaseKind, SESSION_ENDS_WITHIN_MS};
 use crate::engine::event::{Detail, Event, EventKind};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName};
@@ -14,12 +14,10 @@ use crate::package::{Millis, NodeName};
 const QUORUM_LOST: &str = "quorum_lost";
 /// A majority expires the session of an isolated node within this time after its lease.
 const EXPIRES_WITHIN_MS: u64 = 2000;
-/// Once quorum is back, the sessions from before have ended within this time.
-const ENDS_WITHIN_MS: u64 = 60_000;
 /// The reports that are kept. Only the latest ones can concern incidents that have not been returned yet.
 const REPORTS_MAX: usize = 1000;
 
-/// The end of a session that has begun a package's downtime.
+/// The end of the session of a package's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OwnerLoss {
     pub index: LogIndex,
@@ -71,10 +69,15 @@ impl QuorumLosses {
         let Some(report) = self.reports.iter().find(|report| report.covers(&lost)) else { return };
         // An owner that has survived serves until its lease ends.
         let began = if report.unreachable.contains(&lost.owner) { report.last_heard } else { report.lease_ended };
-        let was_unknown = std::mem::take(&mut record.away_is_lower_bound);
+        let was_unknown = record.away_is_lower_bound;
         let incident = &mut record.incident;
         if let Some((away, until)) = incident.away.as_mut().zip(incident.until) {
-            away.0 = away.0.max(until.0.saturating_sub(began.0));
+            let since_loss = until.0.saturating_sub(began.0);
+            // Otherwise the package was down before the loss.
+            if since_loss >= away.0 {
+                away.0 = since_loss;
+                record.away_is_lower_bound = false;
+            }
         }
         if incident.id != lost.index {
             return;
@@ -106,6 +109,6 @@ impl QuorumLosses {
 impl Report {
     fn covers(&self, lost: &OwnerLoss) -> bool {
         lost.owned_since.is_none_or(|since| since < self.lease_ended)
-            && (self.last_heard.0..self.until.0.saturating_add(ENDS_WITHIN_MS)).contains(&lost.at.0)
+            && (self.last_heard.0..self.until.0.saturating_add(SESSION_ENDS_WITHIN_MS)).contains(&lost.at.0)
     }
 }

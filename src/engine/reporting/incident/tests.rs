@@ -378,3 +378,11 @@ fn batches_give_the_same_incidents_in_order_and_hold_few_of_them() {
     streamed.extend(batched.into_records());
     assert!(streamed.len() > 19_000 && streamed == whole.into_records());
 }
+
+#[test]
+fn the_early_report_of_a_rebooted_owner_belongs_to_the_outage_without_quorum() {
+    let returns = ["49000 ill n1", "50000 unowned n1", "50010 assigned n2", "50300 running n2: app up 0 10"].map(event);
+    let all = records([&returns[..], &[quorum_report("n3", ["n1", "n2"])]].concat());
+    let [IncidentRecord { incident, away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
+    assert_eq!((incident.reason.as_str(), incident.away), ("quorum_lost", Some(Millis(40_300))));
+}
