@@ -129,8 +129,10 @@ async fn read_events(agent: &Agent<HostPlatform>, target: &Target, outbox: &mut 
     outbox.delivered(told.unwrap_or(applied));
     let mut batches = agent.history(Scan { after, up_to: Some(applied), ..Scan::default() });
     while let Some(events) = batches.next().await {
-        for event in &events {
-            outbox.read(event);
+        match events {
+            Ok(events) => events.iter().for_each(|event| outbox.read(event)),
+            // A failed disk must not prevent the notification of new events.
+            Err(error) => tracing::warn!(target = %target.name, "earlier events may not be notified: {error}"),
         }
     }
     applied

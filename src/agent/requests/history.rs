@@ -27,9 +27,9 @@ impl<P: Platform> Agent<P> {
             let (mut archived, mut end, mut recent) = unread?;
             let Some(events) = archived.next().await else {
                 recent.drain(..end.covered(&recent));
-                return Some((stream::iter(recent).map(Arc::unwrap_or_clone).chunks(BATCH_MAX).boxed(), None));
+                return Some((stream::iter(recent).map(Arc::unwrap_or_clone).chunks(BATCH_MAX).map(Ok).boxed(), None));
             };
-            for event in &events {
+            for event in events.iter().flatten() {
                 end.advance(event);
             }
             Some((stream::iter([events]).boxed(), Some((archived, end, recent))))

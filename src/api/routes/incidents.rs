@@ -1,15 +1,15 @@
 //! Package incidents and users' changes, reconstructed from the events stored on this node. The answers are streamed.
 
 use std::collections::VecDeque;
-use std::future::ready;
+use std::fmt::Display;
 
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
-use futures::stream::{self, BoxStream, StreamExt};
+use axum::{BoxError, Extension, Json};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::body::{QueryParams, name};
@@ -18,7 +18,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::event::{Detail, Event, Gap};
 use crate::engine::incident::{IncidentRecord, Incidents};
-use crate::engine::scan::{Packages, Scan};
+use crate::engine::scan::{Packages, Scan, Unreadable};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 
@@ -27,6 +27,8 @@ const LOOKBACK_MS: u64 = 60 * 60 * 1000;
 /// A shorter answer is sent whole, with its length.
 const BUFFERED_MAX_BYTES: usize = 256 << 10;
 const JSON: [(HeaderName, &str); 1] = [(CONTENT_TYPE, "application/json")];
+
+type Batches<T> = BoxStream<'static, Result<Vec<T>, Unreadable>>;
 
 /// The parameters of `GET /v1/incidents`, `GET /v1/audit` and `GET /v1/history/gaps`.
 #[derive(Deserialize)]
@@ -89,20 +91,20 @@ pub(super) async fn list<D: Backend>(
     QueryParams(query): QueryParams<HistoryQuery>,
 ) -> Result<Response, ApiError> {
     let filter = Filter::of(&query, backend.wall())?;
-    Ok(json_array(incidents(&backend, filter), query.limit).await)
+    json_array(incidents(&backend, filter), query.limit).await
 }
 
-fn incidents<D: Backend>(backend: &D, filter: Filter) -> BoxStream<'static, Vec<IncidentRecord>> {
+fn incidents<D: Backend>(backend: &D, filter: Filter) -> Batches<IncidentRecord> {
     let events = backend.history(filter.scan(LOOKBACK_MS));
-    let batches = stream::unfold(Some((events, Incidents::default(), filter)), async |unread| {
-        let (mut events, mut incidents, filter) = unread?;
-        let Some(batch) = events.next().await else {
+    let batches = stream::try_unfold(Some((events, Incidents::default(), filter)), async |unread| {
+        let Some((mut events, mut incidents, filter)) = unread else { return Ok(None) };
+        let Some(batch) = events.try_next().await? else {
             let mut rest = incidents.into_records();
             rest.retain(|record| filter.takes_incident(record));
-            return Some((rest, None));
+            return Ok(Some((rest, None)));
         };
         let settled = incidents.read_batch(&batch, |record| filter.takes_incident(record));
-        Some((settled, Some((events, incidents, filter))))
+        Ok(Some((settled, Some((events, incidents, filter)))))
     });
     batches.boxed()
 }
@@ -110,7 +112,7 @@ fn incidents<D: Backend>(backend: &D, filter: Filter) -> BoxStream<'static, Vec<
 /// The answer to `GET /v1/incidents`, for the simulation, which has no HTTP.
 pub async fn incidents_of<D: Backend>(backend: D) -> serde_json::Value {
     let all = Filter { since: WallMillis(0), package: None, node: None, id: None };
-    serde_json::to_value(incidents(&backend, all).concat().await).unwrap_or_default()
+    serde_json::to_value(incidents(&backend, all).try_concat().await.ok()).unwrap_or_default()
 }
 
 /// `GET /v1/audit`: the events that users have caused, oldest first.
@@ -121,10 +123,10 @@ pub(super) async fn changes<D: Backend>(
     let filter = Filter::of(&query, backend.wall())?;
     // Includes a change that another member has just accepted. Without quorum, this node's record is all there is.
     let _ = backend.catch_up().await;
-    let changes = backend.history(filter.scan(0)).map(move |events| {
+    let changes = backend.history(filter.scan(0)).map_ok(move |events| {
         events.iter().filter(|event| filter.takes_change(event)).map(Event::in_words).collect::<Vec<Event>>()
     });
-    Ok(json_array(changes.boxed(), query.limit).await)
+    json_array(changes.boxed(), query.limit).await
 }
 
 /// `GET /v1/history/gaps`: the periods for which this node may lack events.
@@ -135,7 +137,7 @@ pub(super) async fn gaps<D: Backend>(
     let filter = Filter::of(&query, backend.wall())?;
     let mut events = backend.history(Scan { packages: Packages::None, ..filter.scan(0) });
     let mut gaps = Vec::new();
-    while let Some(batch) = events.next().await {
+    while let Some(batch) = events.try_next().await.map_err(failure)? {
         for event in batch {
             if let Some(Detail::Gap(gap)) = event.detail
                 && gap.until >= filter.since
@@ -147,38 +149,39 @@ pub(super) async fn gaps<D: Backend>(
     Ok(Json(gaps))
 }
 
-/// Sends the items as they come, or only the last `limit` of them.
+/// Sends the items as they come, or only the last `limit` of them. An error after the first part aborts the response.
 async fn json_array<T: Serialize + Send + 'static>(
-    mut batches: BoxStream<'static, Vec<T>>,
+    mut batches: Batches<T>,
     limit: Option<usize>,
-) -> Response {
+) -> Result<Response, ApiError> {
     if let Some(limit) = limit {
         let mut newest = VecDeque::new();
-        while let Some(batch) = batches.next().await {
+        while let Some(batch) = batches.try_next().await.map_err(failure)? {
             newest.extend(batch);
             newest.drain(..newest.len().saturating_sub(limit));
         }
-        batches = stream::once(ready(newest.into())).boxed();
+        batches = stream::iter([Ok(newest.into())]).boxed();
     }
     let mut separator = "";
     let mut items = batches.map(move |batch| {
         let mut text = Vec::new();
-        for item in &batch {
+        for item in &batch? {
             text.extend(std::mem::replace(&mut separator, ",").bytes());
             serde_json::to_writer(&mut text, item)?;
         }
-        serde_json::Result::Ok(text)
+        Ok::<_, BoxError>(text)
     });
     let mut head = b"[".to_vec();
     while head.len() < BUFFERED_MAX_BYTES {
-        match items.next().await {
-            Some(Ok(text)) => head.extend(text),
-            Some(Err(error)) => {
-                return ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()).into_response();
-            }
-            None => return (JSON, [&head[..], b"]"].concat()).into_response(),
+        match items.try_next().await.map_err(failure)? {
+            Some(text) => head.extend(text),
+            None => return Ok((JSON, [&head[..], b"]"].concat()).into_response()),
         }
     }
     let body = stream::iter([Ok(head)]).chain(items).chain(stream::iter([Ok(b"]".to_vec())]));
-    (JSON, Extension(WholeValues), Body::from_stream(body)).into_response()
+    Ok((JSON, Extension(WholeValues), Body::from_stream(body)).into_response())
+}
+
+fn failure(error: impl Display) -> ApiError {
+    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string())
 }

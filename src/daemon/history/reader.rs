@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt, stream};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::files;
 use crate::blocking;
-use crate::engine::event::{Event, Gap};
-use crate::engine::scan::{EventStream, Packages, Scan};
-use crate::host::clock::wall_now;
+use crate::engine::event::Event;
+use crate::engine::scan::{EventStream, Packages, Scan, Unreadable};
 
 /// A batch ends once it has this many bytes of selected lines, or at the end of a file.
 const BATCH_BYTES: usize = 128 << 10;
@@ -22,20 +22,18 @@ const BATCH_WITHIN: Duration = Duration::from_secs(10);
 /// Precedes an event's package. Within a text, the quotes would be escaped.
 const PACKAGE_KEY: &str = r#""package":""#;
 
-/// The selected events. If the files cannot be read, the stream ends with a gap.
+/// Readers take turns in the order of their arrival, so that the time limit measures the disk and not other queries.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// The selected events, up to the first error.
 pub(in crate::daemon) fn scan(directory: PathBuf, scan: Scan) -> EventStream {
     let reader = Reader { directory, scan, unread: None, file: None };
-    let batches = stream::unfold(Some(reader), async |reader| {
-        let mut reader = reader?;
-        let after = reader.scan.after;
+    let batches = stream::try_unfold(reader, async |mut reader| {
+        let _turn = TURN.lock().await;
         let read = blocking::run("history reader", move || reader.next_batch().map(|batch| (batch, reader)));
         match timeout(BATCH_WITHIN, read).await.map_err(io::Error::from).flatten().flatten() {
-            Ok((batch, reader)) => Some((batch?, Some(reader))),
-            Err(error) => {
-                tracing::warn!("the history cannot be read: {error}");
-                let gap = Gap { since: None, until: wall_now() };
-                Some((vec![Event::gap(after, gap, &format!("its files cannot be read: {error}"))], None))
-            }
+            Ok((batch, reader)) => Ok(batch.map(|events| (events, reader))),
+            Err(error) => Err(Unreadable { why: error.to_string() }),
         }
     });
     batches.boxed()
@@ -110,10 +108,11 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use futures::TryStreamExt;
+
     use super::*;
     use crate::daemon::history::Retention;
     use crate::engine::LogIndex;
-    use crate::engine::event::EventKind;
     use crate::engine::recent::HistoryEnd;
 
     const KEEP: Retention = Retention { age: Duration::from_secs(3600), bytes: 5 << 20 };
@@ -126,7 +125,7 @@ mod tests {
     }
 
     async fn indexes(directory: &Path, wanted: Scan) -> Vec<u64> {
-        let batches: Vec<Vec<Event>> = scan(directory.to_owned(), wanted).collect().await;
+        let batches: Vec<Vec<Event>> = scan(directory.to_owned(), wanted).try_collect().await.unwrap();
         assert!(batches.iter().all(|batch| batch.len() < 500));
         batches.concat().iter().map(|event| event.index.0).collect()
     }
@@ -167,9 +166,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unreadable_history_is_a_gap() {
+    async fn an_unreadable_history_is_an_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let events: Vec<Event> = scan(file.path().to_owned(), Scan::default()).concat().await;
-        assert_eq!(events.iter().map(Event::stored_kind).collect::<Vec<_>>(), [EventKind::HistoryGap]);
+        let error = scan(file.path().to_owned(), Scan::default()).try_concat().await.unwrap_err();
+        assert!(error.to_string().contains("Not a directory"), "{error}");
     }
 }

@@ -6,8 +6,15 @@ use crate::engine::event::Event;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::PackageName;
 
-/// Events in log order. Each batch is small, and may be empty or end within an entry.
-pub type EventStream = BoxStream<'static, Vec<Event>>;
+/// Events in log order. Each batch is small, and may be empty or end within an entry. After an error, the events that are
+/// still in memory follow.
+pub type EventStream = BoxStream<'static, Result<Vec<Event>, Unreadable>>;
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read the history of this node: {why}; check its disk, or ask another node")]
+pub struct Unreadable {
+    pub why: String,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scan {

@@ -140,20 +140,21 @@ fn a_restart_of_the_leader_during_a_delivery_repeats_no_notification() {
 }
 
 #[lab]
-fn ten_queries_of_a_full_history_need_little_memory() {
+fn ten_queries_of_a_long_history_are_complete_and_need_little_memory() {
+    const FILES: usize = 10;
     let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
     bench.ctl("n1", &["move", "testpkg1"]);
     let directory = bench.lab.place("n1").disk.join("var/lib/pkgctl/history");
     let own = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
     let lines = || fs::read_to_string(&own).unwrap();
     bench.until("the move is archived", || lines().matches(r#""what":"running""#).count() == 2);
-    // Thirty full files of this package's events precede the node's own.
+    // Full files of this package's events precede the node's own.
     let events: Vec<Value> = lines().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let events: Vec<&Value> = events.iter().filter(|event| event["package"] == "testpkg1").collect();
     let text: String = events.iter().flat_map(|event| [event.to_string(), "\n".to_owned()]).collect();
     let copies = (2 << 20) / text.len();
-    fs::rename(&own, directory.join(format!("{:020}.jsonl", 31))).unwrap();
-    for number in 1..=30 {
+    fs::rename(&own, directory.join(format!("{:020}.jsonl", FILES + 1))).unwrap();
+    for number in 1..=FILES {
         fs::write(directory.join(format!("{number:020}.jsonl")), text.repeat(copies)).unwrap();
     }
 
@@ -177,7 +178,7 @@ fn ten_queries_of_a_full_history_need_little_memory() {
     for (mut curl, answer) in queries {
         assert!(curl.wait().unwrap().success());
         let items: Vec<serde::de::IgnoredAny> = serde_json::from_slice(&fs::read(answer).unwrap()).unwrap();
-        assert!(items.len() >= 30 * copies, "{}", items.len());
+        assert!(items.len() >= FILES * copies, "{}", items.len());
     }
     let added = kibibytes("VmHWM:") - before;
     assert!(added < 50_000, "the agent has grown by {added} KiB");

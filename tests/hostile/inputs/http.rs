@@ -103,7 +103,7 @@ impl Backend for StubBackend {
 
     fn history(&self, scan: Scan) -> EventStream {
         let events = self.read(|state| state.events.iter().filter(|event| scan.selects(event)).cloned().collect());
-        Box::pin(futures::stream::iter([events]))
+        Box::pin(futures::stream::iter([Ok(events)]))
     }
 
     fn figures(&self) -> Figures {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use openraft::AsyncRuntime;
 use pkgctl::api::backend::Backend;
 use pkgctl::engine::event::Event;
@@ -27,7 +27,7 @@ pub struct History {
 impl History {
     pub fn scan(&self, scan: &Scan) -> EventStream {
         let selected = self.events.iter().filter(|event| scan.selects(event));
-        futures::stream::iter([selected.map(|event| Event::clone(event)).collect()]).boxed()
+        futures::stream::iter([Ok(selected.map(|event| Event::clone(event)).collect())]).boxed()
     }
 }
 
@@ -55,7 +55,7 @@ pub async fn read(world: &World, scan: Scan) -> Result<Vec<Event>, String> {
     let agent = process.agent().ok_or("no agent runs")?;
     let events = async move {
         agent.linearize().await.ok()?;
-        Some(agent.history(scan).concat().await)
+        agent.history(scan).try_concat().await.ok()
     };
     process.ask(REQUEST, events).await.flatten().ok_or_else(|| "the history cannot be read".to_owned())
 }

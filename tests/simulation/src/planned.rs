@@ -23,6 +23,8 @@ const LASTS: Duration = Duration::from_secs(3600);
 const POLL: Duration = Duration::from_millis(300);
 /// The time that an operation gets. The findings are sampled meanwhile.
 const OPERATION: Duration = Duration::from_secs(15);
+/// The time within which an operation has ended.
+const TRANSITION: Duration = Duration::from_secs(10);
 const PAUSE_MAX_US: u64 = 60_000_000;
 
 /// The name, the constraints and where the program runs, of the packages beside the database `p1`.
@@ -34,7 +36,7 @@ const PACKAGES: [(&str, &str, &str); 4] = [
 ];
 
 /// # Errors
-/// A finding or a notification is a warning or worse, or the history has a failover.
+/// Something is notified, a finding does more than describe the operation in progress, or the history has a failover.
 pub async fn play(world: &Arc<World>) -> Result<(), String> {
     let mut chance = world.fork_random();
     world.net.disable_delay_spikes();
@@ -132,9 +134,16 @@ async fn watch_findings(
         let agent = process.agent().ok_or("no agent runs")?;
         let findings = process.ask(REQUEST, async move { findings_of(&agent).await }).await.ok_or("no findings")?;
         for finding in findings.into_iter().filter(|finding| finding.severity > Severity::Info) {
-            // The kind is public only as JSON. A drained node reminds the operator to undrain it.
+            // The kind is public only as JSON.
             let kind = serde_json::json!(finding)["kind"].take();
-            if kind != "drained" {
+            let is_expected = match kind.as_str() {
+                // A drained node reminds the operator to undrain it, and the simulated keeper has no version.
+                Some("drained" | "keeper") => true,
+                // A switchover briefly interrupts the clients, and the copies of a database must follow their new primary.
+                Some("package" | "no_standby") => Duration::from_nanos(now() - begun) < TRANSITION,
+                _ => false,
+            };
+            if finding.severity == Severity::Critical || !is_expected {
                 let when =
                     format!("{:?} after the command, at {} ms", Duration::from_nanos(now() - begun), now() / crate::MS);
                 raised.insert(format!("{} {kind}: {}", finding.severity.word(), finding.cause), when);

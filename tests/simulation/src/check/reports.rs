@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::TryStreamExt;
 use futures::future::join_all;
 use pkgctl::api::backend::Backend;
 use pkgctl::api::routes::{findings_of, status_of};
@@ -106,7 +106,7 @@ async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> 
     let of_package = Scan { packages: Packages::One(package.clone()), ..Scan::default() };
     let query = async move {
         let (status, findings) = futures::join!(status_of(&agent), findings_of(&agent));
-        let events = agent.history(of_package).concat().await;
+        let events = agent.history(of_package).try_concat().await;
         (status, findings, events, agent.consensus.state())
     };
     let (status, findings, events, state) = process.ask(ANSWER_WITHIN, query).await?;
@@ -115,7 +115,7 @@ async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> 
         lacks_quorum: false,
         severity: Severity::Info,
         is_missed: status.packages.iter().any(|view| view.name == package && view.is_missed()),
-        is_notified: is_outage_notified(&events, &state, &package),
+        is_notified: is_outage_notified(&events.ok()?, &state, &package),
         in_maintenance: state.maintenance.of(&package).is_some(),
         lacks_lease: status.local.lease.left.duration().is_zero(),
         causes: Vec::new(),
