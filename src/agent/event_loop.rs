@@ -201,7 +201,7 @@ impl<P: Platform> EventLoop<P> {
     fn publish(&self) {
         let local = self.keeper.local();
         let is_keeper_lost = self.keeper.is_lost(&local.lease);
-        let quorum_loss = self.keeper.past_quorum_loss().cloned();
+        let quorum_loss = self.keeper.quorum_loss().cloned();
         let mut published = Published { local, is_keeper_lost, quorum_loss, ..Published::default() };
         self.leader.publish(&mut published);
         self.pair.publish(&mut published);

@@ -24,7 +24,7 @@ impl<P: Platform> Agent<P> {
         let mut reported = None;
         loop {
             P::Rt::sleep(DETECT_EVERY).await;
-            if let Some(loss) = self.view.quorum_loss().filter(|loss| reported.as_ref() != Some(loss))
+            if let Some(loss) = self.view.quorum_loss().filter(|loss| loss.is_over && reported.as_ref() != Some(loss))
                 && self.report_quorum_loss(&loss).await
             {
                 reported = Some(loss);
@@ -43,6 +43,12 @@ impl<P: Platform> Agent<P> {
                 let _ = self.submit(Command::ReportOutages { changes }, Author::Notifier.on(self.node_name())).await;
             }
         }
+    }
+
+    /// How long this node has been without quorum, as far as its keeper knows. That outlasts a restart of the agent.
+    pub(crate) fn without_quorum_for(&self) -> Duration {
+        let loss = self.view.quorum_loss().filter(|loss| !loss.is_over);
+        loss.map_or_default(|loss| loss.report(self.platform.now()).unheard_for.duration())
     }
 
     /// Returns whether nothing remains to be done.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use self::infrastructure::Infrastructure;
 pub(crate) use self::quorum_watch::ObservedLoss;
-use self::quorum_watch::QuorumWatch;
+use self::quorum_watch::{KeeperView, QuorumWatch};
 use self::relay::Sent;
 use self::session_tracker::SessionTracker;
 use super::context::{Context, Pass};
@@ -92,8 +92,9 @@ impl<P: Platform> KeeperConnection<P> {
         let lease = self.welcome.as_ref().map(|keeper| &keeper.lease);
         self.cx.read(|state| {
             self.sessions.update(state, self.cx.me, lease, pass.now);
-            let leased = lease.filter(|lease| lease.is_live() && lease.left.0 > 0).and_then(|lease| lease.session);
-            self.quorum.update(state, (self.cx.me, leased), &self.unresponsive, pass.now);
+            if let Some(lease) = lease {
+                self.quorum.update(state, KeeperView { me: self.cx.me, lease, silent: &self.unresponsive }, pass.now);
+            }
             // A session newer than the applied index has not expired. This node has yet to apply its registration.
             self.unresponsive.retain(|id, _| state.sessions.contains_key(id) || id.0 > state.applied.0);
         });
@@ -265,8 +266,8 @@ impl<P: Platform> KeeperConnection<P> {
         &self.sessions
     }
 
-    pub(crate) fn past_quorum_loss(&self) -> Option<&ObservedLoss> {
-        self.quorum.past_loss()
+    pub(crate) fn quorum_loss(&self) -> Option<&ObservedLoss> {
+        self.quorum.latest()
     }
 
     /// The nodes that are reachable only over `links`.

@@ -243,7 +243,7 @@ fn timeline(record: &IncidentRecord, resources: &[Resource], width: usize) -> Ve
     lines.push(format!("  outcome  {}{downtime}", incident.outcome.word()));
     lines.extend(record.writes.into_iter().flat_map(|writes| wrap("  data     ", data(writes), width)));
     if record.away_is_lower_bound {
-        lines.push("  note     the outage may have begun earlier; no running agent saw its beginning".to_owned());
+        lines.push("  note     the outage may have begun earlier; no surviving node saw its beginning".to_owned());
     }
     // Beside the bars, a long path would leave them no room.
     let services = resources.iter().filter(|resource| resource.subject().is_some());

@@ -100,7 +100,8 @@ pub(super) async fn watch(agent: &Agent<HostPlatform>, conditions: Vec<watch::Se
                 (*was_faulty, *since) = (problem.is_some(), now);
             }
             let lasted = now.since(*since);
-            let is_certain = topic == Topic::SplitBrain || lasted >= grace + lease.unwrap_or_default();
+            let is_certain = topic == Topic::SplitBrain
+                || lasted.max(agent.without_quorum_for()) >= grace + lease.unwrap_or_default();
             let current = condition.borrow().clone();
             match (problem, current) {
                 (Some(problem), Condition::Unknown | Condition::Fine) if is_certain => {

@@ -67,13 +67,14 @@ pub enum Writes {
     Lost,
 }
 
-/// A time in which a node had no lease, because most voters did not answer. The durations end when the node reports it.
+/// A time in which most voters did not answer a node. The durations end when the node reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumLoss {
     /// Since the last heartbeat of any of the lost voters.
     pub unheard_for: Millis,
-    /// Since the node's own lease ended.
-    pub unleased_for: Millis,
+    /// Since the node's own lease ended. The survivor of a pair keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unleased_for: Option<Millis>,
     pub unreachable: Vec<NodeName>,
 }
 

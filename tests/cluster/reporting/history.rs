@@ -7,6 +7,7 @@ use pkgctl::lab::Moment;
 use serde_json::Value;
 
 use crate::support::bench::Bench;
+use crate::support::pair::into_pair;
 use crate::support::status::{incidents, last};
 
 /// An incident's phases, each with its resource.
@@ -65,6 +66,9 @@ fn an_outage_without_quorum_has_its_real_beginning_and_cause_on_every_node() {
     bench.make_leader("n1");
     bench.lab.power_off("n2").unwrap();
     let lost = bench.lab.power_off("n1").unwrap();
+    // The survivor's keeper remembers the loss.
+    bench.until("the lease has ended", || Moment::now().since(lost) > WITHOUT_QUORUM / 2);
+    bench.kill_role("n3", "agent");
     bench.until("the outage has lasted", || Moment::now().since(lost) > WITHOUT_QUORUM);
     for node in ["n1", "n2"] {
         bench.lab.power_on(node).unwrap();
@@ -78,6 +82,20 @@ fn an_outage_without_quorum_has_its_real_beginning_and_cause_on_every_node() {
         let away = Duration::from_millis(all.last().unwrap()["away"].as_u64().unwrap());
         assert!((WITHOUT_QUORUM..Moment::now().since(lost) + Duration::from_secs(1)).contains(&away), "{all:?}");
     }
+}
+
+#[lab]
+fn the_outage_of_a_pair_lasts_until_its_lost_owner_returns() {
+    const WITHOUT_OWNER: Duration = Duration::from_secs(8);
+    let Some(bench) = Bench::with_short_leases(&["n1", "n2"]) else { return };
+    let bench = into_pair(bench);
+    let lost = bench.lab.power_off("n1").unwrap();
+    bench.until("the outage has lasted", || Moment::now().since(lost) > WITHOUT_OWNER);
+    bench.lab.power_on("n1").unwrap();
+    let is_whole = |incident: &Value| incident["away"].as_u64().map(Duration::from_millis) >= Some(WITHOUT_OWNER);
+    bench.until("the outage is dated", || incidents(&bench, "n2").last().is_some_and(is_whole));
+    let is_named = || bench.ctl("n2", &["history", "--json"]).contains("quorum was lost: n2 could not reach n1");
+    bench.until("the cause is named", is_named);
 }
 
 #[lab]

@@ -130,7 +130,7 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     }
     let checked = async {
         client.await_healthy().await?;
-        // A pair's survivor restarts its agent to go on alone.
+        // The survivor of a pair serves its own packages, or takes over once it has fenced its peer.
         let is_loss_seen = matches!(failure, Failure::LostQuorum | Failure::LostOtherVoters) && !before.two_node.on;
         check_history(world, before.applied, client.downtime, is_loss_seen).await?;
         check_failover_notified(world, &before).await?;

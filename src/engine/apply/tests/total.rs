@@ -237,7 +237,7 @@ fn owners() -> impl Strategy<Value = Command> {
         (package_name(), number(), prop::option::of(".{0,600}"))
             .prop_map(|(package, node, problem)| Command::ReportReadiness { package, node: NodeId(node), problem }),
         (number(), number()).prop_map(|(node, ms)| {
-            let (unheard_for, unleased_for) = (Millis(ms), Millis(ms));
+            let (unheard_for, unleased_for) = (Millis(ms), Some(Millis(ms)));
             let loss = crate::engine::event::QuorumLoss { unheard_for, unleased_for, unreachable: vec![node_name(0)] };
             Command::ReportQuorumLoss { node: NodeId(node), loss }
         }),

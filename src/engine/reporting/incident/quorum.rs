@@ -39,7 +39,7 @@ struct Report {
     survivor: NodeName,
     unreachable: Vec<NodeName>,
     last_heard: WallMillis,
-    lease_ended: WallMillis,
+    lease_ended: Option<WallMillis>,
     until: WallMillis,
 }
 
@@ -52,9 +52,10 @@ impl QuorumLosses {
         }
         let Some(Detail::QuorumLoss(loss)) = &event.detail else { return };
         let before = |time: Millis| WallMillis(event.wall.0.saturating_sub(time.0));
-        let (last_heard, lease_ended) = (before(loss.unheard_for), before(loss.unleased_for));
+        let (last_heard, lease_ended) = (before(loss.unheard_for), loss.unleased_for.map(before));
         // If the others have expired its session meanwhile, they had quorum, and only this node was isolated.
-        let early = lease_ended.0.saturating_add(EXPIRES_WITHIN_MS.max(loss.unleased_for.0 / 2));
+        let lasted = loss.unleased_for.unwrap_or(loss.unheard_for);
+        let early = before(lasted).0.saturating_add(EXPIRES_WITHIN_MS.max(lasted.0 / 2));
         if self.expired_at.get(node).is_some_and(|at| (last_heard.0..early).contains(&at.0)) {
             return;
         }
@@ -66,9 +67,8 @@ impl QuorumLosses {
     /// Corrects an incident whose downtime began with a loss of quorum.
     pub(super) fn explain(&self, record: &mut IncidentRecord) {
         let Some(lost) = record.owner_loss.take() else { return };
-        let Some(report) = self.reports.iter().find(|report| report.covers(&lost)) else { return };
-        // An owner that has survived serves until its lease ends.
-        let began = if report.unreachable.contains(&lost.owner) { report.last_heard } else { report.lease_ended };
+        let dated = |report| Some((report, Report::began(report, &lost)?));
+        let Some((report, began)) = self.reports.iter().find_map(dated) else { return };
         let was_unknown = record.away_is_lower_bound;
         let incident = &mut record.incident;
         if let Some((away, until)) = incident.away.as_mut().zip(incident.until) {
@@ -107,8 +107,12 @@ impl QuorumLosses {
 }
 
 impl Report {
-    fn covers(&self, lost: &OwnerLoss) -> bool {
-        lost.owned_since.is_none_or(|since| since < self.lease_ended)
-            && (self.last_heard.0..self.until.0.saturating_add(SESSION_ENDS_WITHIN_MS)).contains(&lost.at.0)
+    /// When the owner stopped serving, if this loss of quorum has ended its session.
+    fn began(&self, lost: &OwnerLoss) -> Option<WallMillis> {
+        // An owner that has survived serves until its lease ends.
+        let began = if self.unreachable.contains(&lost.owner) { self.last_heard } else { self.lease_ended? };
+        let was_owner = lost.owned_since.is_none_or(|since| since < self.lease_ended.unwrap_or(self.last_heard));
+        let is_during = (self.last_heard.0..self.until.0.saturating_add(SESSION_ENDS_WITHIN_MS)).contains(&lost.at.0);
+        (was_owner && is_during).then_some(began)
     }
 }

@@ -264,7 +264,7 @@ fn of_cluster(line: &str, detail: Option<Detail>) -> Event {
 /// At 51 s, `node` reports that it has had no lease since 11.5 s.
 fn quorum_report(node: &str, unreachable: [&str; 2]) -> Event {
     let unreachable = unreachable.map(|name| name.parse().unwrap()).to_vec();
-    let loss = QuorumLoss { unheard_for: Millis(41_000), unleased_for: Millis(39_500), unreachable };
+    let loss = QuorumLoss { unheard_for: Millis(41_000), unleased_for: Some(Millis(39_500)), unreachable };
     of_cluster(&format!("51000 quorum_outage {node}"), Some(Detail::QuorumLoss(loss)))
 }
 
@@ -385,4 +385,15 @@ fn the_early_report_of_a_rebooted_owner_belongs_to_the_outage_without_quorum() {
     let all = records([&returns[..], &[quorum_report("n3", ["n1", "n2"])]].concat());
     let [IncidentRecord { incident, away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
     assert_eq!((incident.reason.as_str(), incident.away), ("quorum_lost", Some(Millis(40_300))));
+}
+
+#[test]
+fn the_survivor_of_a_pair_dates_only_the_outages_of_its_peer() {
+    let returns = ["50000 unowned n1", "50010 assigned n1", "50300 running n1: app up 0 10"].map(event);
+    for (survivor, peer, away) in [("n2", "n1", 40_300), ("n1", "n2", 300)] {
+        let loss =
+            QuorumLoss { unheard_for: Millis(41_000), unleased_for: None, unreachable: vec![peer.parse().unwrap()] };
+        let report = of_cluster(&format!("51000 quorum_outage {survivor}"), Some(Detail::QuorumLoss(loss)));
+        assert_eq!(records([&returns[..], &[report]].concat())[0].incident.away, Some(Millis(away)));
+    }
 }
