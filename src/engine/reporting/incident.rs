@@ -325,7 +325,10 @@ impl PackageTracker {
                         // The restart in place has failed.
                         Some(open) if open.kind == IncidentKind::Restart => {
                             open.kind = IncidentKind::Failover;
-                            open.why = format!("{}; before that: {}", event.why, open.why);
+                            let first = std::mem::replace(&mut open.why, event.why.to_string());
+                            if !open.why.contains(&first) {
+                                open.why = format!("{}; before that: {first}", open.why);
+                            }
                         }
                         Some(open) => open.add_cause(&event.why.to_string()),
                         None => drop(self.begin(package, event, IncidentKind::Failover, None)),

@@ -17,7 +17,7 @@
 //! | any | a pass fails with [`Resigned`] | release the anchor, which causes a failover | `Replica` |
 //! | `Primary` | a pass, promotion or demotion fails with [`Unhealthy`] | report the reason, stop, have the anchor kill the rest | exit with an error |
 //! | `Replica` | a pass fails with [`Unhealthy`] | report the reason, stop; release an anchor that asks meanwhile | exit with an error |
-//! | any | a pass fails with [`Fatal`], or the service crashes | | exit with an error |
+//! | any | a pass fails with [`Fatal`], or the service crashes | report the reason | exit with an error |
 //! | any | a pass fails otherwise | report the problem | unchanged |
 //!
 //! The events are tested in this order. A promotion or demotion that fails leaves the role in doubt, so it is an exit too.
@@ -74,7 +74,13 @@ impl<'a, D: Driver> Controller<'a, D> {
         match self.run_until_stop().await {
             Ok(()) => self.driver.stop().await.inspect_err(|error| self.shared.record_failure(&format!("{error:#}"))),
             Err(error) if error.is::<Unhealthy>() => self.stop_unhealthy(&format!("{error:#}")).await,
-            Err(error) => Err(error),
+            Err(error) => {
+                // The agent sees only this process's exit code, and not that of the service.
+                if error.is::<Fatal>() {
+                    self.shared.record_failure(&format!("{error:#}"));
+                }
+                Err(error)
+            }
         }
     }
 

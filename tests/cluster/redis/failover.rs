@@ -85,6 +85,9 @@ fn a_persistent_primary_resumes_after_a_crash_without_its_replica() {
     // Redis appends a write to the file before it acknowledges it.
     cache.signal("n1", Signal::SIGKILL);
     cache.assert_nothing_lost();
+    cache
+        .bench
+        .until("the history names the signal", || cache.bench.ctl("n1", &["history", "--json"]).contains("SIGKILL"));
     cache.bench.lab.power_on("n2").unwrap();
     assert_eq!(cache.until_replicated(), "n1");
 }

@@ -119,7 +119,9 @@ async fn choose_node(client: &Client, verb: &Logs) -> Result<Option<NodeName>, F
         Some(owner) => {
             note(&format!("package '{package}' has no log on this node; showing that of its owner, {owner}"))
         }
-        None => note(&format!("package '{package}' has not run on this node, or has written nothing here")),
+        None => {
+            note(&format!("package '{package}' has not run on this node, or has written nothing here; try --all-nodes"))
+        }
     }
     Ok(owner)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::SESSION_ENDS_WITHIN_MS;
 use crate::engine::event::{Event, EventKind, Timeline};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::NodeName;
@@ -48,6 +49,7 @@ impl Expiries {
     pub(super) fn is_timed(&self, event: &Event) -> bool {
         let Some(Timeline { noticed, agreed }) = self.timeline(event) else { return false };
         let last_heard = event.wall.0.saturating_sub(noticed.0 + agreed.0);
-        self.returned_at.is_none_or(|at| at.0 + REGISTERS_WITHIN_MS < last_heard)
+        let has_clock_stepped_back = |at: WallMillis| at.0 > event.wall.0.saturating_add(SESSION_ENDS_WITHIN_MS);
+        self.returned_at.is_none_or(|at| at.0 + REGISTERS_WITHIN_MS < last_heard || has_clock_stepped_back(at))
     }
 }
