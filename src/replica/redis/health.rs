@@ -95,6 +95,10 @@ impl Redis {
         let min_replicas = self.min_replicas(reading).await?;
         let refusal = self.server()?.refusals.after_reading(reading, min_replicas, boot_now());
         warnings.extend(refusal.map(WriteRefusal::warning));
+        if refusal.is_none() && self.server()?.refusals.lacks_memory(boot_now()) {
+            let what = "Redis refuses some writes, because maxmemory is exhausted";
+            warnings.push(Warning::new(true, what, "delete keys, raise maxmemory, or set maxmemory-policy"));
+        }
         warnings.extend(self.missing_append_only_file(reading));
         let unbound = self.unbound_address()?;
         let mut details = self.shared.details.borrow_mut();

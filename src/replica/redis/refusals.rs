@@ -11,12 +11,16 @@ use crate::engine::replication::WriteRefusal;
 
 /// A shorter refusal is not reported. After a switchover, the replicas need a moment to connect.
 const REPORTED_AFTER: Duration = Duration::from_secs(3);
+/// How long a write that was refused for lack of memory remains a warning.
+const WARNED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Refusals {
     previous: Option<Counters>,
     /// Memory is tight, and no write has been accepted since one was refused for that reason.
     was_last_write_refused: bool,
+    /// When a write was last refused while memory was tight.
+    refused_at: Option<BootTime>,
     /// Since when writes have been refused without interruption.
     since: Option<BootTime>,
 }
@@ -35,7 +39,7 @@ impl Refusals {
         min_replicas: u64,
         now: BootTime,
     ) -> Option<WriteRefusal> {
-        let is_full = self.is_full(reading);
+        let is_full = self.is_full(reading, now);
         let refusal = if reading.upstream.is_some() {
             None
         } else if reading.good_replicas.is_some_and(|good| good < min_replicas) {
@@ -50,13 +54,21 @@ impl Refusals {
         self.lasting(matches!(failure, Failure::Busy).then_some(WriteRefusal::Busy), now)
     }
 
+    /// Whether some writes are refused. A full server still accepts those that need no memory, such as `EXPIRE` and `DEL`.
+    pub(super) fn lacks_memory(&self, now: BootTime) -> bool {
+        self.refused_at.is_some_and(|at| now.since(at) < WARNED_FOR)
+    }
+
     /// The policy does not tell: `volatile-lru` without expiring keys is like `noeviction`.
-    fn is_full(&mut self, reading: &Reading) -> bool {
+    fn is_full(&mut self, reading: &Reading, now: BootTime) -> bool {
         let &Reading { evicted_keys, memory_errors, changes, memory, .. } = reading;
         let current = Counters { evicted_keys, memory_errors, changes };
         let previous = self.previous.replace(current).unwrap_or(current);
         let has_accepted = changes > previous.changes;
         let has_refused = memory_errors > previous.memory_errors;
+        if has_refused || memory == Memory::Available {
+            self.refused_at = (memory != Memory::Available).then_some(now);
+        }
         self.was_last_write_refused =
             memory != Memory::Available && (has_refused || (self.was_last_write_refused && !has_accepted));
         let is_evicting = evicted_keys > previous.evicted_keys;
@@ -109,6 +121,19 @@ mod tests {
         assert_eq!(verdict("noeviction", LIMIT / 2, refused_once), None, "the value was too large");
         let then_accepted = |second| format!("{}\nrdb_changes_since_last_save:{}", refused_once(second), second / 5);
         assert_eq!(verdict("noeviction", LIMIT - 100, then_accepted), None);
+    }
+
+    #[test]
+    fn refused_writes_among_accepted_ones_are_a_warning_for_a_while() {
+        let mut refusals = Refusals::default();
+        for second in 0..30 {
+            let counters = format!("errorstat_OOM:count={}\nrdb_changes_since_last_save:{second}", second.min(10));
+            let memory = format!("maxmemory:{LIMIT}\nmaxmemory_policy:noeviction\nused_memory:{}", LIMIT - 100);
+            let now = BootTime::from_millis(second * 1000);
+            let reading = reading(&format!("role:master\nconnected_slaves:0\n{memory}\n{counters}"));
+            assert_eq!(refusals.after_reading(&reading, 1, now), None);
+            assert_eq!(refusals.lacks_memory(now), (1..20).contains(&second), "at {second}");
+        }
     }
 
     #[test]
