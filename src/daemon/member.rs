@@ -245,8 +245,9 @@ fn start_reporting(
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
     let consensus = agent.consensus.clone();
     let history_dir = start.places.state_dir().join(HISTORY_DIR);
+    let warnings = agent.platform.warnings.clone();
     tasks.optional("history writer", move || {
-        history::follow(consensus.clone(), history_dir.clone(), keep, figures.clone())
+        history::follow(consensus.clone(), history_dir.clone(), keep, figures.clone(), warnings.clone())
     });
     let notifying = agent.clone();
     let state_dir = start.places.state_dir();

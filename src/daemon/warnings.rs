@@ -12,6 +12,8 @@ pub(super) enum Topic {
     Limit,
     Sending,
     CaRotation,
+    /// The history cannot be written.
+    History,
     /// The agent must restart, but not during fencing.
     Restart,
     /// agent.toml has settings that apply only at join time.

@@ -12,6 +12,7 @@ use std::time::Duration;
 pub(super) use self::files::Retention;
 pub(super) use self::reader::scan;
 use super::event_log;
+use super::warnings::{Topic, Warnings};
 use crate::api::figures::Figures;
 use crate::blocking;
 use crate::engine::LogIndex;
@@ -26,14 +27,19 @@ pub(super) const HISTORY_DIR: &str = "history";
 const BATCH_WINDOW: Duration = Duration::from_millis(200);
 
 /// Logs new events and appends them to the history until Raft shuts down.
-pub(super) async fn follow<Rt, P>(consensus: Consensus<Rt, P>, directory: PathBuf, keep: Retention, figures: Figures)
-where
+pub(super) async fn follow<Rt, P>(
+    consensus: Consensus<Rt, P>,
+    directory: PathBuf,
+    keep: Retention,
+    figures: Figures,
+    warnings: Warnings,
+) where
     Rt: openraft::AsyncRuntime,
     P: Peers,
 {
     let mut changes: Changes = consensus.changes();
     let unarchived = |end| consensus.with_events(|_, recent| recent.unarchived(end));
-    let mut archive = Archive { directory, keep, end: None, has_warned: false };
+    let mut archive = Archive { directory, keep, end: None, warnings };
     let mut logged = HistoryEnd::default();
     match archive.end().await {
         Some(end) => logged = end,
@@ -70,7 +76,7 @@ struct Archive {
     keep: Retention,
     /// Unknown after a failure, which may have written a part of its events.
     end: Option<HistoryEnd>,
-    has_warned: bool,
+    warnings: Warnings,
 }
 
 impl Archive {
@@ -91,7 +97,9 @@ impl Archive {
         }
         let keep = self.keep;
         self.end = self.on_disk(move |directory| files::append(directory, &events, keep)).await.map(|()| end);
-        self.has_warned &= self.end.is_none();
+        if self.end.is_some() {
+            self.warnings.set(Topic::History, None);
+        }
         self.end
     }
 
@@ -103,9 +111,11 @@ impl Archive {
         match blocking::run("history", move || work(&directory)).await.flatten() {
             Ok(done) => Some(done),
             Err(error) => {
-                if !std::mem::replace(&mut self.has_warned, true) {
-                    tracing::warn!(path = %self.directory.display(), "cannot record events, so `pkgctl history` on this node will be incomplete: {error}");
-                }
+                let path = self.directory.display();
+                let warning = format!(
+                    "cannot record events in {path}, so `pkgctl history` on this node will be incomplete: {error}"
+                );
+                self.warnings.set(Topic::History, Some(warning));
                 None
             }
         }

@@ -183,3 +183,23 @@ fn ten_queries_of_a_long_history_are_complete_and_need_little_memory() {
     let added = kibibytes("VmHWM:") - before;
     assert!(added < 50_000, "the agent has grown by {added} KiB");
 }
+
+#[lab]
+fn a_history_that_cannot_be_written_is_a_warning_and_is_completed_after_the_repair() {
+    let Some(bench) = Bench::new(&["n1", "n2"]) else { return };
+    let directory = bench.lab.place("n1").disk.join("var/lib/pkgctl/history");
+    let archived = || -> String {
+        fs::read_dir(&directory).unwrap().map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
+    };
+    bench.until("the start is archived", || archived().contains(r#""what":"running""#));
+    // The writer takes this for its newest file.
+    let obstacle = directory.join(format!("{:020}.jsonl", u64::MAX));
+    fs::create_dir(&obstacle).unwrap();
+    bench.ctl("n1", &["move", "testpkg1"]);
+    let warns = || bench.ctl("n1", &["status"]).contains("cannot record events");
+    bench.until("status warns", warns);
+    fs::remove_dir(&obstacle).unwrap();
+    bench.ctl("n1", &["move", "testpkg1"]);
+    bench.until("the warning ends", || !warns());
+    bench.until("both moves are archived once", || archived().matches(r#""what":"moved""#).count() == 2);
+}
