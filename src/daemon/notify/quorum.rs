@@ -17,7 +17,7 @@ use crate::blocking;
 use crate::config::notify::Target;
 use crate::daemon::platform::HostPlatform;
 use crate::engine::event::EventKind;
-use crate::engine::notice::{Alert, Notice, Severity};
+use crate::engine::notice::{Alert, Notice, Severity, own_report};
 use crate::engine::outage::reboot::SETTLES_WITHIN;
 use crate::engine::state::Desired;
 use crate::engine::tolerance::Tolerance;
@@ -44,11 +44,7 @@ impl Topic {
 
     /// The name in keys and file names.
     fn name(self) -> &'static str {
-        match self {
-            Self::Quorum => "quorum",
-            Self::Outage => "outage",
-            Self::SplitBrain => "split-brain",
-        }
+        own_report(self.events().0)
     }
 
     /// The events for the problem and for its end.

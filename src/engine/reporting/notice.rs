@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::alert::Alert;
+pub(crate) use self::alert::{Alert, own_report};
 pub(crate) use self::outbox::Outbox;
 pub use super::event_kind::EVENTS;
 use crate::engine::event::{Event, EventKind};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::all_clear::OpenProblems;
-use super::{Notice, Severity, notice_for_entry};
+use super::{Choice, Notice, Severity, notice_for_entry};
 use crate::engine::LogIndex;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::reporting::event_kind::Subject;
@@ -25,9 +25,30 @@ impl From<Notice> for Alert {
     }
 }
 
-#[cfg(test)]
-impl super::Choice {
+/// The problems that a node reports without the log, each with the name in the key of its incident.
+const OWN_REPORTS: [(EventKind, &str); 3] =
+    [(EventKind::QuorumLost, "quorum"), (EventKind::Unavailable, "outage"), (EventKind::SplitBrain, "split-brain")];
+
+/// The name of a problem that a node reports by itself.
+pub(crate) fn own_report(problem: EventKind) -> &'static str {
+    OWN_REPORTS.iter().find(|(kind, _)| *kind == problem).map_or(problem.word(), |(_, name)| name)
+}
+
+impl Choice {
+    /// A removed node cannot resolve the incidents that it has opened itself. Resolving one that is not open has no effect.
+    pub(super) fn ends_of_own_reports(&self, event: &Event) -> Vec<Alert> {
+        let Some(node) = event.node.as_ref().filter(|_| event.stored_kind() == EventKind::Removed) else {
+            return Vec::new();
+        };
+        let resolve = |(problem, name): &(EventKind, &str)| {
+            let notice = notice_for_entry(&[(event.clone(), self.takes_kind(*problem)?)])?;
+            Some(Alert { notice, key: format!("{name}/{node}"), resolves: true })
+        };
+        OWN_REPORTS.iter().filter_map(resolve).collect()
+    }
+
     /// The alerts for the events after an entry. Earlier events determine which incidents are open.
+    #[cfg(test)]
     pub(crate) fn alerts<'e>(&self, events: impl Iterator<Item = &'e Event>, after: LogIndex) -> Vec<Alert> {
         let mut outbox = super::Outbox::of_incidents(self.clone());
         outbox.delivered(after);
@@ -140,7 +161,6 @@ fn subject(event: &Event) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::notice::Choice;
 
     /// Events as `INDEX KIND [PACKAGE]`, and alerts as `+KEY` or `-KEY`.
     fn alerts(script: &str, after: u64) -> String {
@@ -166,6 +186,7 @@ mod tests {
         );
         assert_eq!(alerts("1 failed a, 2 held a, 3 running a", 2), "-package/a/warning -package/a/critical");
         assert_eq!(alerts("1 expired, 1 taken_over a, 2 running a, 3 session", 0), "+node/n1/warning -node/n1/warning");
+        assert_eq!(alerts("1 expired, 2 removed", 1), "-node/n1/warning -quorum/n1 -outage/n1 -split-brain/n1");
         assert_eq!(alerts("1 unavailable a, 2 running a", 0), "+package/a/critical");
         assert_eq!(alerts("9 available a, 9 repaired a", 0), "-package/a/critical -degraded/a/n1/warning");
     }

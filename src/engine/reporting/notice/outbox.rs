@@ -65,6 +65,7 @@ impl Outbox {
                 let changes = tracker.advance(event, chosen);
                 if is_new {
                     self.pending.extend(changes.into_iter().filter_map(|change| change.alert(event)));
+                    self.pending.extend(self.choice.ends_of_own_reports(event));
                 }
             }
         }
