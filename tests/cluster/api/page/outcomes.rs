@@ -125,6 +125,27 @@ fn maintenance_refuses_a_halt_and_its_end_reports_what_remains() {
 }
 
 #[lab]
+fn maintenance_and_an_undrain_are_refused_if_their_subject_has_gone_meanwhile() {
+    let Some(bench) = with_web() else { return };
+    let Some(browser) = Browser::open(&bench, "n1", &served(&bench, "n1")) else { return };
+    bench.ctl("n1", &["halt", "web"]);
+    browser.open_package("web");
+    browser.press("Start maintenance");
+    browser.shows("#act", "Turn maintenance on");
+    bench.ctl("n1", &["delete", "web"]);
+    browser.press("Turn maintenance on");
+    assert_result(&browser.result(), "Refused", "'web'");
+
+    bench.ctl("n1", &["node", "drain", "n3"]);
+    browser.run("location.hash = '#node/n3'");
+    browser.press("Undrain");
+    browser.shows("#act", "Undrain node");
+    bench.ctl("n1", &["cluster", "remove", "n3"]);
+    browser.press("Undrain node");
+    assert_result(&browser.result(), "Refused", "n3");
+}
+
+#[lab]
 fn a_replicated_package_moves_only_while_it_has_a_replica() {
     let Some(cache) = Cache::start(REDIS, PAIR, "") else { return };
     let bench = &cache.bench;
