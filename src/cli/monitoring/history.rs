@@ -179,7 +179,9 @@ fn list(out: &Out, incidents: &[IncidentRecord]) {
             what(incident),
             downtime(record),
             match record.writes {
-                Some(writes @ (Writes::MayBeLost | Writes::Lost)) => format!("{}; {}", incident.why, data(writes)),
+                Some(writes @ (Writes::MayBeLost | Writes::Lost)) => {
+                    format!("{}; {}", incident.why, describe_writes(writes))
+                }
                 Some(Writes::Kept) | None => incident.why.clone(),
             },
         ]
@@ -188,7 +190,7 @@ fn list(out: &Out, incidents: &[IncidentRecord]) {
     print_table(out, &["ID", "WHEN", "PACKAGE", "EVENT", "DOWNTIME", "REASON"], &rows);
 }
 
-fn data(writes: Writes) -> &'static str {
+fn describe_writes(writes: Writes) -> &'static str {
     match writes {
         Writes::Kept => "no acknowledged write was lost, because the promoted copy was in sync",
         Writes::MayBeLost => "the latest writes may be lost, because replication is asynchronous",
@@ -241,7 +243,7 @@ fn timeline(record: &IncidentRecord, resources: &[Resource], width: usize) -> Ve
         (None, _) => String::new(),
     };
     lines.push(format!("  outcome  {}{downtime}", incident.outcome.word()));
-    lines.extend(record.writes.into_iter().flat_map(|writes| wrap("  data     ", data(writes), width)));
+    lines.extend(record.writes.into_iter().flat_map(|writes| wrap("  data     ", describe_writes(writes), width)));
     if record.away_is_lower_bound {
         lines.push("  note     the outage may have begun earlier; no surviving node saw its beginning".to_owned());
     }

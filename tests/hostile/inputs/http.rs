@@ -354,7 +354,8 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
         }
         ("POST", "/v1/nodes/{name}/drain" | "/v1/maintenance/keep-running") => ("", text(r#"{"for_ms":60000}"#)),
         ("PUT", "/v1/nodes/{name}/capacities") => ("", text(r#"{"memory":64,"cpu":null}"#)),
-        ("GET", "/v1/incidents") => ("last_ms=0&package=p1&id=7", text("")),
+        ("GET", "/v1/incidents") => ("last_ms=0&package=p1&node=n1&id=7&limit=5", text("")),
+        ("POST", "/v1/outcome") => ("", text(r#"{"operation":"move","package":"p1","from":"n1","to":"n2","index":7}"#)),
         ("PUT", "/v1/packages/{name}") => ("", serde_json::json!({ "definition": scene::package() }).to_string()),
         ("DELETE", "/v1/packages/{name}") => ("revision=7", text("")),
         ("POST", "/v1/packages/{name}/run" | "/v1/packages/{name}/clear") => ("", node()),

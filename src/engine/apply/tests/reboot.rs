@@ -127,7 +127,8 @@ fn a_node_that_stays_down_is_one_warning_until_it_returns_or_is_removed() {
             assert_eq!(log.say(Command::ForgetNode { node }), Reply::Done);
         }
         assert_eq!(notices(&log), ["warning expired".to_owned(), format!("info {end}")]);
-        assert_eq!(alerts(&log), ["+node/n3/warning", "-node/n3/warning"]);
+        let own_reports = if end == "removed" { &["-quorum/n3", "-outage/n3", "-split-brain/n3"][..] } else { &[] };
+        assert_eq!(alerts(&log), [&["+node/n3/warning", "-node/n3/warning"], own_reports].concat());
     }
 }
 
