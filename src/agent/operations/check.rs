@@ -1,6 +1,6 @@
 //! Runs health checks. The time for which the agent or its machine is stalled does not count against a check.
 //!
-//! The timeout of a TCP or HTTP check stands still during a stall (`net::health`). The keeper enforces that of a command, which is
+//! The timeout of a TCP or HTTP check is paused during a stall (`net::health`). The keeper enforces that of a command, which is
 //! therefore repeated with a longer one.
 
 use std::pin::pin;
