@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use pkgctl::cli::print_table;
 use pkgctl::engine::Profile;
 use pkgctl::lab::demo::cluster::{DemoCluster, PACKAGE, WHOLE_WITHIN};
 use pkgctl::lab::verdict::{FaultWindow, Verdict, judge};
 use pkgctl::lab::{Moment, Observer, PROBE_EVERY, floating_address, wait_until};
+use pkgctl::print_table;
 
 use crate::fault::Fault;
 use crate::proxy::Backends;

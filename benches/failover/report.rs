@@ -1,9 +1,9 @@
 //! Prints the results as a table and as JSON.
 
-use pkgctl::cli::print_table;
 use pkgctl::engine::Profile;
 use pkgctl::lab::WaitingOutcome;
 use pkgctl::lab::demo::fault::Fault;
+use pkgctl::print_table;
 use serde_json::{Map, Value, json};
 
 use crate::bounds::{self, Bound};

@@ -1,7 +1,7 @@
 //! Prints the results as tables and as JSON. Ratios are pkgctl's value divided by etcd's; the goals are the project's
 //! own.
 
-use pkgctl::cli::print_table;
+use pkgctl::print_table;
 use serde_json::{Value, json};
 
 use crate::figures::Figures;

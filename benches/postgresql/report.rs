@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pkgctl::cli::print_table;
+use pkgctl::print_table;
 use serde_json::{Value, json};
 
 use crate::fault::Run;

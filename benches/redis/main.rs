@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
-use pkgctl::cli::print_table;
+use pkgctl::print_table;
 
 use crate::fault::Fault;
 use crate::manager::Manager;

@@ -1,6 +1,6 @@
 //! Prints the results as a table and as JSON.
 
-use pkgctl::cli::print_table;
+use pkgctl::print_table;
 use serde_json::{Value, json};
 
 use crate::bounds;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::agent::compat::in_ask::*;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::two_node::GatewayTest;

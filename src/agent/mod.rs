@@ -16,7 +16,6 @@
 //! - [`platform`]: the interface to the operating system.
 
 pub mod ask;
-mod compat;
 pub mod platform;
 
 mod context;

@@ -18,7 +18,6 @@ const DETECT_EVERY: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Agent<P> {
     /// Runs until the future is dropped.
-    #[doc(hidden)]
     pub async fn record_outages(self) {
         let mut detector = OutageDetector::default();
         let mut reported = None;

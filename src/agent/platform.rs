@@ -30,11 +30,9 @@ use crate::resource::replica::Request;
 use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
 
 /// A node and its session.
-#[doc(hidden)]
 pub type SessionRecord = (ClusterId, NodeId, SessionId);
 
 /// Whether the event loop checks after each pass that it has missed no package. Only the simulation does.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Audit {
@@ -67,7 +65,6 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// [`Self::node_warnings`] as findings, and the other facts for `status` that only the host knows.
-    #[doc(hidden)]
     fn local_facts(&self) -> LocalFacts {
         LocalFacts::of_warnings(self.node_warnings())
     }
@@ -200,7 +197,6 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Whether a systemd unit has stopped completely. False while it starts or stops, or if systemd does not answer.
-    #[doc(hidden)]
     fn is_unit_stopped(&self, _unit: &str, _within: Duration) -> impl Future<Output = bool> + Send {
         async { false }
     }
@@ -212,13 +208,11 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Returns when systemd has reloaded its units, which can remove a binding or give a timer another job.
-    #[doc(hidden)]
     fn await_unit_reload(&self) -> impl Future<Output = Result<(), String>> + Send {
         std::future::pending()
     }
 
     /// The inspector of processes and units for containment checks; none on a platform without real processes.
-    #[doc(hidden)]
     fn inspector(&self) -> Option<&dyn Inspector> {
         None
     }
@@ -277,7 +271,6 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Why the latest replica controller of a package has given up its service, if it has.
-    #[doc(hidden)]
     fn replica_failure(&self, _package: &PackageName) -> Option<String> {
         None
     }
@@ -374,54 +367,45 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Other machines whose replies show that the network of this node's address `own` works.
-    #[doc(hidden)]
     fn neighbours(&self, _own: IpAddr) -> impl Future<Output = Vec<IpAddr>> + Send {
         async { Vec::new() }
     }
 
     /// `links` in agent.toml. With `None`, the registered links never change and are not probed.
-    #[doc(hidden)]
     fn configured_links(&self) -> Option<Vec<SocketAddr>> {
         None
     }
 
     /// Applies the keeper's next configuration to the probes of links, and frees the ports that the keeper will bind.
-    #[doc(hidden)]
     fn configure_probes(&self, _configuration: &Configuration) {}
 
     /// Checks a link's address, and makes a pending link answer the probes of other members. Must not block.
     ///
     /// # Errors
     /// The host does not have the address, or its port is in use.
-    #[doc(hidden)]
     fn prepare_link(&self, _link: SocketAddr) -> Result<(), String> {
         Ok(())
     }
 
     /// Probes a path to another member over UDP and, with `tests_tcp`, over TCP.
-    #[doc(hidden)]
     fn probe_path(&self, _path: Path, _tests_tcp: bool) -> impl Future<Output = PathState> + Send {
         async { PathState::Silent }
     }
 
     /// The next hops of this node's default routes.
-    #[doc(hidden)]
     fn default_gateways(&self) -> impl Future<Output = Vec<IpAddr>> + Send {
         async { Vec::new() }
     }
 
     /// Records that a keeper of a pair has held a session, or removes the record. It must not outlast this boot of the node.
-    #[doc(hidden)]
     fn record_session(&self, _record: Option<SessionRecord>) {}
 
     /// The last record of [`Self::record_session`] in this boot.
-    #[doc(hidden)]
     fn recorded_session(&self) -> Option<SessionRecord> {
         None
     }
 
     /// Whether the store's disk, which was full, accepts writes again.
-    #[doc(hidden)]
     fn has_room(&self) -> impl Future<Output = bool> + Send {
         async { true }
     }
@@ -451,7 +435,6 @@ pub trait Platform: Clone + Send + Sync + 'static {
         Box::pin(futures::stream::empty())
     }
 
-    #[doc(hidden)]
     fn audit(&self) -> Audit {
         Audit::Off
     }

@@ -12,7 +12,6 @@ use super::types::journal::{JournalPart, JournalWindow};
 use super::types::operations::Namespace;
 use super::types::two_node::GatewayTest;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
-pub use crate::api::compat::in_backend::*;
 use crate::engine::drift::FileReport;
 use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{FenceAsk, FenceSaid};
@@ -150,7 +149,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// [`Self::node_warnings`] and the other facts for `status` that [`Self::local`] lacks.
-    #[doc(hidden)]
     fn local_facts(&self) -> LocalFacts {
         LocalFacts::of_warnings(self.node_warnings())
     }
@@ -183,7 +181,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// Has the nodes of a pair ping their gateways. A node that cannot be asked is omitted.
-    #[doc(hidden)]
     fn test_gateways(&self) -> impl Future<Output = Vec<GatewayTest>> + Send {
         std::future::ready(Vec::new())
     }

@@ -8,7 +8,6 @@ use super::backend::BackendError;
 use super::misspelt::Suspect;
 use super::types::Failure;
 use super::types::kv::KvFound;
-pub use crate::api::compat::in_failure::*;
 use crate::engine::Rejected;
 
 /// An error response.

@@ -10,7 +10,6 @@
 //! `openapi.json` is maintained manually. Tests compare it with the table and with a live node.
 
 pub mod backend;
-mod compat;
 pub mod failure;
 pub mod figures;
 pub mod local;
@@ -18,5 +17,3 @@ pub(crate) mod misspelt;
 pub(crate) mod route;
 pub mod routes;
 pub mod types;
-
-pub use crate::api::compat::in_api::*;

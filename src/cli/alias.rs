@@ -171,7 +171,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cli::args::Args;
+    use crate::cli::grammar::CommandLine;
 
     fn spelled(words: &str) -> String {
         let argv = spelled_out(words.split(' ').map(OsString::from));
@@ -217,7 +217,7 @@ mod tests {
             ("pkgctl kvremove a", "pkgctl kv unset a"),
         ] {
             assert_eq!(spelled(given), meant);
-            let parsed = Args::try_parse_from(meant.split(' '));
+            let parsed = CommandLine::try_parse_from(meant.split(' '));
             assert!(parsed.is_ok(), "{meant}: {parsed:?}");
         }
     }

@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use super::changed;
 use super::exit::Failed;
+use super::grammar::GlobalOptions;
 use super::print::{Out, when};
-use super::reach::{Endpoints, Selection, Way};
+use super::reach::{Endpoints, Way};
 use crate::api::route::Target;
 use crate::api::types::Failure;
 use crate::config::Places;
@@ -65,16 +66,16 @@ pub struct Client {
 
 impl Client {
     /// Finds the agents (`cli::reach`).
-    pub(super) fn select(selection: &Selection<'_>, json: bool) -> Result<Self, Failed> {
-        let places = Places::under(selection.root);
-        let endpoints = Endpoints::select(selection, &places)?;
+    pub(super) fn select(options: &GlobalOptions) -> Result<Self, Failed> {
+        let places = Places::under(options.root.as_deref());
+        let endpoints = Endpoints::select(options, &places)?;
         Ok(Self {
             endpoints,
             current: Arc::default(),
             last_search: Arc::default(),
             after_change: false,
             single_attempt_within: None,
-            out: Out::new(json),
+            out: options.out(),
             places,
         })
     }

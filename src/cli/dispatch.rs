@@ -1,13 +1,13 @@
-//! Runs a parsed subcommand. Those that run or install a node are in `service`, and are reached through `run_command_line`.
+//! Runs a parsed subcommand. Those that run or install a node are in `service`.
 
 use super::administration::{cluster, fence, kv, node, raft, replica};
 use super::changed;
-use super::definitions::revisions::RevisionOptions;
 use super::definitions::target::{CheckCommand, InitCommand};
 use super::definitions::{apply, check, edit, import, init, new, offline, revisions, show};
 use super::everyday::{exec, halt_all, here, logs, maintenance, reload, rollout, run, several, status, stop, switch};
 use super::exit::Failed;
 use super::grammar::{Command, GlobalOptions, RaftCommand};
+use super::installation::manual;
 use super::monitoring::{doctor, history, plan, top, ui};
 use super::print::Out;
 use super::testing::{drill, notify, tune};
@@ -25,38 +25,38 @@ pub(super) async fn dispatch(options: &GlobalOptions, out: &Out, command: &Comma
         Command::Init(verb) => run_init(options, out, verb).await,
         Command::Check(verb) => run_check(options, out, verb).await,
         Command::List => show::list(&client()?, out).await,
-        Command::Show { args, options } if *options == RevisionOptions::default() => {
-            show::show(&client()?, out, &args.show, args.freshness).await
+        Command::Show(verb) if verb.revisions || verb.revision.is_some() => {
+            revisions::show(&client()?, out, verb).await
         }
-        Command::Show { args, options } => revisions::show(&client()?, out, args, options).await,
+        Command::Show(verb) => show::show(&client()?, out, verb).await,
         Command::Edit(verb) => edit::edit(&client()?, out, verb).await,
         Command::Apply(verb) => apply::apply(&client()?, out, verb).await,
         Command::Delete(verb) => init::delete(&client()?, out, verb).await,
-        Command::Import { args, verbose } => import::import_with(out, args, *verbose),
+        Command::Import(verb) => import::import(out, verb),
 
         Command::Run(verb) => several::run(&client()?, out, verb).await,
-        Command::Stop { args, .. } => stop::stop(&client()?, out, args).await,
-        Command::Halt { args, .. } if args.all => halt_all::halt_all(&client()?, out, args).await,
-        Command::Halt { args, .. } => several::halt(&client()?, out, args).await,
-        Command::Move { args, .. } => switch::switch(&client()?, out, &args.target, args.force).await,
-        Command::Restart { args, .. } => rollout::restart(&client()?, out, args).await,
+        Command::Stop(verb) => stop::stop(&client()?, out, verb).await,
+        Command::Halt(verb) if verb.all => halt_all::halt_all(&client()?, out, verb).await,
+        Command::Halt(verb) => several::halt(&client()?, out, verb).await,
+        Command::Move(verb) => switch::switch(&client()?, out, verb).await,
+        Command::Restart(verb) => rollout::restart(&client()?, out, verb).await,
         Command::Reload(verb) => reload::reload(&client()?, out, verb).await,
         Command::Exec(verb) => exec::exec(&client()?, verb).await,
         Command::Clear(verb) => run::clear(&client()?, out, verb).await,
-        Command::Status { args, options: flags } => match &args.package {
-            Some(package) if flags.here => here::here(options, out, package).await,
+        Command::Status(verb) => match &verb.package {
+            Some(package) if verb.here => here::here(options, out, package).await,
             package => status::status(&client()?, out, package.as_ref()).await,
         },
-        Command::Logs { args, options } => logs::logs(&client()?, out, args, options).await,
+        Command::Logs(verb) => logs::logs(&client()?, out, verb).await,
         Command::Maintenance(verb) => maintenance::maintenance(&client()?, out, verb).await,
 
         Command::Top => top::top(&client()?, out).await,
         Command::Ui(verb) => ui::ui(&client()?, out, verb).await,
-        Command::History { args, changes: false } => history::history(&client()?, out, args).await,
-        Command::History { args, changes: true } => history::changes(&client()?, out, args).await,
+        Command::History(verb) if verb.changes => history::changes(&client()?, out, verb).await,
+        Command::History(verb) => history::history(&client()?, out, verb).await,
         Command::Why(verb) => plan::why(&client()?, out, verb).await,
         Command::Plan(verb) => plan::plan(&client()?, out, verb).await,
-        Command::Doctor { args, .. } => doctor::doctor(&client()?, out, args).await,
+        Command::Doctor(verb) => doctor::doctor(&client()?, out, verb).await,
 
         Command::Cluster(verb) => cluster::cluster(&client()?, out, verb).await,
         Command::Node(verb) => node::node(&client()?, out, verb).await,
@@ -65,17 +65,18 @@ pub(super) async fn dispatch(options: &GlobalOptions, out: &Out, command: &Comma
         Command::Raft(verb) => raft::raft(&client()?, out, verb).await,
         Command::Kv(verb) => kv::kv(&client()?, out, verb).await,
 
-        Command::Drill { args, .. } => drill::drill(&client()?, out, args).await,
+        Command::Drill(verb) => drill::drill(&client()?, out, verb).await,
         Command::Tune(verb) => tune::tune(&client()?, out, verb).await,
         Command::Notify(verb) => notify::notify(&client()?, out, verb).await,
+
+        Command::Completions(verb) => manual::completions(verb),
 
         Command::Agent(_)
         | Command::Demo(_)
         | Command::Serve(_)
         | Command::Witness(_)
         | Command::FirstBoot(_)
-        | Command::Completions(_)
-        | Command::Setup { .. } => Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned())),
+        | Command::Setup(_) => Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned())),
     }
 }
 
@@ -83,8 +84,8 @@ async fn run_init(options: &GlobalOptions, out: &Out, verb: &InitCommand) -> Res
     let args = verb.resolve()?;
     let client = options.api_client()?;
     match verb.revision {
-        Some(revision) => revisions::restore(&client, out, &args, verb.force, revision).await,
-        None => init::init_with(&client, out, &args, verb.force).await,
+        Some(revision) => revisions::restore(&client, out, &args, revision).await,
+        None => init::init(&client, out, &args).await,
     }
 }
 

@@ -101,7 +101,8 @@ impl Failed {
 
     /// The message for a step of a larger command, whose other steps may have changed something.
     pub(super) fn message_without_no_change_claim(&self) -> String {
-        super::compat::without_no_change_claim(&self.message)
+        // The API has no field for this claim.
+        self.message.replace("; nothing was changed", "")
     }
 
     /// The same failure after an earlier step has changed something, so that it cannot claim that nothing was changed.
@@ -230,5 +231,14 @@ mod tests {
         let refused = Failed::rejected("n1 is drained; nothing was changed".to_owned()).after("moved");
         assert_eq!((refused.number(), refused.message.as_str()), (1, "moved: n1 is drained"));
         assert_eq!(Failed::waiting(String::new()).after("moved").number(), 5);
+    }
+    #[test]
+    fn the_claim_of_no_change_is_removed_from_an_agents_refusal() {
+        let refusal = crate::engine::Rejected::NobodyWaits { node: "n1".parse().unwrap() }.to_string();
+        assert_eq!(refusal, "no package is waiting for n1 to be fenced; nothing was changed");
+        assert_eq!(
+            Failed::rejected(refusal).message_without_no_change_claim(),
+            "no package is waiting for n1 to be fenced"
+        );
     }
 }

@@ -1,12 +1,12 @@
 //! The command-line client: parses arguments, calls an agent's API and prints the result.
 //!
-//! `grammar` lists the subcommands, each subcommand's module defines its arguments, and `dispatch` runs them. [`args`] has the public types.
+//! `grammar` lists the subcommands, each subcommand's module defines its arguments, and `dispatch` runs them.
 //! The subcommands are in folders that match the groups of `pkgctl --help`; the files beside them are shared.
 //! Output is text by default and JSON with `--json`. Exit codes are in [`exit`].
 
 pub mod alias;
-pub mod args;
 pub mod exit;
+pub mod grammar;
 pub mod print;
 pub mod reach;
 
@@ -20,78 +20,47 @@ mod testing;
 
 mod changed;
 mod client;
-mod compat;
 mod confirm;
 mod dispatch;
 mod effects;
 mod follow;
 mod forced;
-mod grammar;
 mod guesses;
 mod help;
 pub(crate) mod new_file;
-mod profile;
+pub(crate) mod profile;
 mod virtual_machine;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use tokio::time::sleep;
 
 use self::administration::cluster;
-use self::args::Args;
-pub use self::compat::in_cli::*;
 use self::dispatch::dispatch;
-use self::everyday::status::StatusOptions;
 use self::exit::Failed;
 use self::grammar::{Command, CommandLine, GlobalOptions};
 use self::monitoring::plugin;
 use self::print::Out;
 use crate::api::route::Route;
 use crate::api::types::Status;
-pub use crate::table::print_table;
 
-/// Parses and runs a command line, prints any failure, and returns the exit code. For help and for syntax errors
-/// without `--json`, clap exits the process.
-///
-/// `run` receives every command line that [`Args`] can represent, except `import`. It can pass those that call an agent
-/// to [`run_verb`].
-pub fn run_command_line(words: impl IntoIterator<Item = OsString>, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
-    match parse_or_report(words) {
-        Ok(line) => execute(&line, run),
-        Err(code) => code,
-    }
-}
-
-fn parse_or_report(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, ExitCode> {
+/// Parses a command line. On an error, prints it and returns the exit code. For help and for syntax errors without `--json`,
+/// clap exits the process.
+pub fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, ExitCode> {
     let words: Vec<OsString> = words.into_iter().collect();
     match CommandLine::parse(&words) {
-        Ok(line) => {
-            print::set_verbose(line.is_verbose());
-            Ok(line)
-        }
+        Ok(line) => match line.check_local_only() {
+            Ok(()) => Ok(line),
+            Err(failed) => Err(report(&line.options, &failed)),
+        },
         // To a monitoring system, the usual exit code would mean an outage.
         Err(error) if has_word(&words, "status") && has_word(&words, "--check") && error.use_stderr() => {
             Err(plugin::report(&Out::new(has_word(&words, "--json")), &Err(usage_error(&error)), None))
         }
         Err(error) if has_word(&words, "--json") && error.use_stderr() => Err(fail(true, &usage_error(&error))),
         Err(error) => error.exit(),
-    }
-}
-
-fn execute(line: &CommandLine, run: impl FnOnce(&Args) -> ExitCode) -> ExitCode {
-    let CommandLine { options, command, .. } = line;
-    let out = Out::new(options.json);
-    // A plugin has its own exit codes, even for a failure.
-    if let Command::Status { args, options: StatusOptions { check: true, .. } } = command {
-        return plugin::run(&out, options.api_client(), args.package.as_ref());
-    }
-    match compat::to_args(line) {
-        Ok(Some(args)) if !matches!(command, Command::Import { .. }) => run(&args),
-        Ok(Some(_) | None) => block_on(out, boxed_dispatch(options, command)),
-        Err(failed) => fail(options.json, &failed),
     }
 }
 
@@ -106,18 +75,22 @@ fn usage_error(error: &clap::Error) -> Failed {
     Failed::usage(text.trim_prefix("error: ").trim_end().to_owned())
 }
 
-/// Runs a subcommand that calls an agent, prints any failure, and returns the exit code.
-pub fn run_verb(args: &Args) -> ExitCode {
-    block_on(Out::new(args.json), perform(args))
+/// Runs a subcommand that neither runs nor installs a node, prints any failure, and returns the exit code.
+pub fn run(options: &GlobalOptions, command: &Command) -> ExitCode {
+    // A plugin has its own exit codes, even for a failure.
+    if let Command::Status(status) = command
+        && status.check
+    {
+        return plugin::run(&options.out(), options.api_client(), status.package.as_ref());
+    }
+    block_on(options, perform(options, command))
 }
 
-fn block_on(out: Out, command: impl Future<Output = Result<(), Failed>>) -> ExitCode {
-    match runtime().and_then(|runtime| runtime.block_on(command)) {
+/// Runs `work` on a runtime of its own, prints any failure, and returns the exit code.
+pub fn block_on(options: &GlobalOptions, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+    match runtime().and_then(|runtime| runtime.block_on(work)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failed) => {
-            out.failed(&failed);
-            failed.code()
-        }
+        Err(failed) => report(options, &failed),
     }
 }
 
@@ -127,14 +100,9 @@ fn runtime() -> Result<tokio::runtime::Runtime, Failed> {
     runtime.map_err(|error| Failed::outcome(format!("cannot start: {error}")))
 }
 
-/// Runs `import` or `completions`, which need no agent and no runtime.
-pub fn run_alone(args: &Args, run: impl FnOnce(&Out) -> Result<(), Failed>) -> ExitCode {
-    run(&Out::new(args.json)).map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
-}
-
 /// Prints a failure and returns its exit code.
-pub fn report(args: &Args, failed: &Failed) -> ExitCode {
-    fail(args.json, failed)
+pub fn report(options: &GlobalOptions, failed: &Failed) -> ExitCode {
+    fail(options.json, failed)
 }
 
 fn fail(json: bool, failed: &Failed) -> ExitCode {
@@ -143,22 +111,17 @@ fn fail(json: bool, failed: &Failed) -> ExitCode {
 }
 
 /// Runs a subcommand that calls an agent, and returns any failure without printing it.
-pub async fn perform(args: &Args) -> Result<(), Failed> {
-    boxed_dispatch(&args.into(), &Command::from(&args.verb)).await
-}
-
-/// Erases the future's type. Otherwise every caller of [`perform`] compiles its own copy of all subcommands.
-#[inline(never)]
-fn boxed_dispatch<'a>(options: &'a GlobalOptions, command: &'a Command) -> LocalBoxFuture<'a, Result<(), Failed>> {
-    Box::pin(changed::track(async move { dispatch(options, &Out::new(options.json), command).await }))
+pub async fn perform(options: &GlobalOptions, command: &Command) -> Result<(), Failed> {
+    // The future holds the state of every subcommand, which is too large for the stack.
+    Box::pin(changed::track(dispatch(options, &options.out(), command))).await
 }
 
 /// Polling interval while an agent starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until the agent responds to status requests.
-pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
-    let client = args.api_client()?;
+pub async fn until_it_answers(options: &GlobalOptions) -> Result<(), Failed> {
+    let client = options.api_client()?;
     while client.get::<Status>(Route::Status).await.is_err() {
         sleep(POLL_INTERVAL).await;
     }
@@ -166,8 +129,8 @@ pub async fn until_it_answers(args: &Args) -> Result<(), Failed> {
 }
 
 /// Waits until the selected node is a voter, and prints each step.
-pub async fn until_it_votes(args: &Args) -> Result<(), Failed> {
-    cluster::wait_for_vote_of(&args.api_client()?, &Out::new(args.json), None).await
+pub async fn until_it_votes(options: &GlobalOptions) -> Result<(), Failed> {
+    cluster::wait_for_vote_of(&options.api_client()?, &options.out(), None).await
 }
 
 #[cfg(test)]
@@ -185,7 +148,7 @@ mod tests {
         for (line, json) in [("pkgctl --json x", true), ("pkgctl kv set a -- --json", false), ("pkgctl run", false)] {
             assert_eq!(has_word(&words(line), "--json"), json, "{line}");
         }
-        let error = Args::try_parse_from(words("pkgctl --json cluster remove")).unwrap_err();
+        let error = CommandLine::try_parse_from(words("pkgctl --json cluster remove")).unwrap_err();
         let failed = usage_error(&error);
         assert_eq!((failed.number(), failed.word()), (2, "usage"));
         assert!(failed.message.contains("<NODE>") && !failed.message.contains("error:"), "{}", failed.message);

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::io::{IsTerminal, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use itertools::Itertools;
@@ -20,22 +19,12 @@ const CELL_MAX_CHARS: usize = 48;
 
 const BRIEF_FOR: Duration = Duration::from_secs(10);
 
-/// Set by `--verbose`, which the released `Args` cannot carry.
-static VERBOSE: AtomicBool = AtomicBool::new(false);
-
-pub(super) fn set_verbose(is_verbose: bool) {
-    VERBOSE.store(is_verbose, Ordering::Relaxed);
-}
-
-pub(crate) fn is_verbose() -> bool {
-    VERBOSE.load(Ordering::Relaxed)
-}
-
 /// A command's output, as text or JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Out {
     json: bool,
     colour: bool,
+    verbose: bool,
     /// Whether this is a step of another command, which prints the only JSON document.
     nested: bool,
     /// Until then, the steps of a wait are details.
@@ -49,10 +38,16 @@ impl Out {
         Self {
             json,
             colour: !json && std::io::stdout().is_terminal(),
+            verbose: false,
             nested: false,
             brief_until: None,
             names_packages: false,
         }
+    }
+
+    /// The output with or without `--verbose`.
+    pub(crate) fn verbose(self, verbose: bool) -> Self {
+        Self { verbose, ..self }
     }
 
     /// The output for a command that runs as a step of another one.
@@ -63,7 +58,7 @@ impl Out {
     /// The output of a command that prints its steps only with `--verbose`, or once it has taken unusually long.
     #[expect(clippy::disallowed_methods, reason = "only the output depends on this clock")]
     pub(crate) fn brief(self) -> Self {
-        Self { brief_until: (!is_verbose()).then(|| Instant::now() + BRIEF_FOR), ..self }
+        Self { brief_until: (!self.verbose).then(|| Instant::now() + BRIEF_FOR), ..self }
     }
 
     /// The output of a command that waits for several packages, whose steps must be told apart.

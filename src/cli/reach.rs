@@ -12,8 +12,8 @@ use std::sync::Arc;
 use nix::unistd::{AccessFlags, access};
 
 use super::exit::Failed;
+use super::grammar::GlobalOptions;
 use crate::bounded;
-pub use crate::cli::compat::in_reach::*;
 use crate::config::{FILE_LIMIT, PORT_DEFAULT, Places};
 use crate::net::identity::{Credentials, IdentityDir, PEM_LIMIT};
 use crate::package::Problems;
@@ -21,14 +21,6 @@ use crate::package::file::{Diagnostics, Keys, Sheet};
 
 const KEYS: &[&str] = &["endpoints", "certificate", "key", "ca"];
 const ENDPOINTS: &str = "endpoints = [\"10.0.0.1:7420\", \"10.0.0.2:7420\"]";
-
-/// The global options that select an agent. Unlike `Args`, this type does not depend on the subcommands.
-pub(super) struct Selection<'a> {
-    pub endpoint: &'a [String],
-    pub socket: Option<&'a Path>,
-    pub client: Option<&'a Path>,
-    pub root: Option<&'a Path>,
-}
 
 /// How to connect to one agent.
 #[derive(Clone, Debug)]
@@ -55,17 +47,17 @@ pub struct Endpoints {
 
 impl Endpoints {
     /// Selects the agents in the order of precedence that the module documentation gives.
-    pub(super) fn select(args: &Selection<'_>, places: &Places) -> Result<Self, Failed> {
+    pub(super) fn select(args: &GlobalOptions, places: &Places) -> Result<Self, Failed> {
         let from_env = |name| std::env::var_os(name).map(PathBuf::from);
         if !args.endpoint.is_empty() {
-            let named = args.client.map(Path::to_owned).or_else(|| from_env("PKGCTL_CLIENT"));
+            let named = args.client.clone().or_else(|| from_env("PKGCTL_CLIENT"));
             let credentials = identity(named, places)?;
-            return Ok(Self::members(args.endpoint, &credentials));
+            return Ok(Self::members(&args.endpoint, &credentials));
         }
-        if let Some(socket) = args.socket {
+        if let Some(socket) = &args.socket {
             return Ok(Self::socket(socket.to_owned()));
         }
-        if let Some(file) = args.client {
+        if let Some(file) = &args.client {
             return Self::file(file);
         }
         if let Some(socket) = from_env("PKGCTL_SOCKET") {

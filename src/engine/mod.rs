@@ -10,13 +10,11 @@
 //! - [`lease`]: the lease protocol. `membership`: quorum, fencing and two-node mode. [`replication`]: the in-sync set.
 //! - `network`: interfaces, connections and routes. `access`: credentials and roles. [`kv`]: the key/value store.
 //! - `reporting`: events, status and notifications. [`check`]: independent checks of the invariants.
-//! - `compat`: old names, and stored text that depends on the level.
 
 mod access;
 pub mod apply;
 mod base;
 pub mod check;
-mod compat;
 pub mod kv;
 pub mod lease;
 mod lifecycle;
@@ -47,10 +45,9 @@ pub(crate) use self::reporting::{drift, log_times, marker, package_log, serving,
 pub(crate) use self::scheduling::switchover;
 pub use self::scheduling::{dependencies, forecast, maintenance, occupancy, placement, planner, preflight, retry};
 
-pub use crate::engine::compat::in_engine::*;
+use apply::wording;
 pub use apply::{Applied, apply, apply_blank, apply_membership};
 pub use command::{Command, Reply};
-use compat::wording;
 pub use ids::{ClusterId, FOUNDER, Incarnation, LogIndex, NodeId, Nonce, SessionId, SetId, Token};
 pub(crate) use level::Feature;
 pub use level::Level;

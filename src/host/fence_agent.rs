@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use super::command;
 pub use super::command::Keep;
-pub use super::compat::in_fence_agent::*;
 use crate::engine::fence::call::FenceSaid;
 
 /// Runs an agent until it exits or times out.

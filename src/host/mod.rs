@@ -40,17 +40,14 @@ pub mod block;
 pub(crate) mod boot;
 pub mod clock;
 pub(crate) mod command;
-mod compat;
 pub(crate) mod containment;
 pub mod fence_agent;
-#[doc(hidden)]
 pub mod health_port;
 pub mod inherited;
 pub(crate) mod inventory;
 pub mod keeper_link;
 pub mod kill_timer;
 pub(crate) mod killed;
-#[doc(hidden)]
 pub mod leased_route;
 pub(crate) mod listeners;
 pub(crate) mod loopback_demo;

@@ -13,7 +13,6 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getppid};
 
 use super::procfs::StatLine;
-pub use crate::host::compat::in_process::*;
 
 /// The number of kernel signals, and of bits in a signal set.
 const SIGNALS: usize = 64;

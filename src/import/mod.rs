@@ -4,7 +4,6 @@
 //! - `keepalived`, `pacemaker`, `serviceguard`: one translator per source format.
 
 mod command;
-mod compat;
 mod draft;
 mod keepalived;
 mod pacemaker;
@@ -14,7 +13,6 @@ mod serviceguard;
 
 pub(crate) use self::draft::Conversion;
 pub use self::draft::{Draft, FenceDraft, ImportOutcome, Imported, Note};
-pub use crate::import::compat::in_import::*;
 use crate::package::NodeName;
 
 /// How deeply blocks, elements and variables may nest.

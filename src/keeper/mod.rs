@@ -13,7 +13,6 @@
 //!
 //! The messages exchanged with the agent are defined in `keeper_protocol`.
 
-mod compat;
 pub mod core;
 pub mod daemon;
 pub mod fork_server;
@@ -22,5 +21,3 @@ pub mod ip;
 pub mod leash;
 pub mod storage;
 pub mod unit;
-
-pub use crate::keeper::compat::in_keeper::*;

@@ -4,7 +4,6 @@
 //! its full state ([`Welcome`]) and the agent adopts it. A keeper supports [`OLDEST_VERSION`] to [`VERSION`]. Older
 //! peers omit the fields marked `serde(default)`.
 
-mod compat;
 pub mod link;
 mod note;
 
@@ -19,7 +18,6 @@ use crate::engine::lease::Learn;
 use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::state::{DatagramKey, Watchdog};
 use crate::engine::{ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
-pub use crate::keeper_protocol::compat::in_keeper_protocol::*;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};
 pub use crate::resource::port::AddressStep;

@@ -33,7 +33,6 @@
 
 mod beats;
 mod bridge;
-mod compat;
 mod crowd;
 mod cut;
 mod database;
@@ -64,7 +63,6 @@ pub mod verdict;
 mod waiting;
 mod writer;
 
-pub use crate::lab::compat::in_lab::*;
 pub use beats::{Life, read_lives};
 pub use crowd::{Crowd, Roll};
 pub use database::Database;

@@ -21,7 +21,6 @@ use std::time::Duration;
 use super::beats::Life;
 use super::moment::Moment;
 use super::probe::{Probe, ProbeResult};
-pub use crate::lab::compat::in_verdict::*;
 
 /// Acts of one actor at most this far apart are taken as continuous activity.
 pub const JOIN: Duration = Duration::from_millis(5);

@@ -35,7 +35,6 @@ use super::removed::Removed;
 use super::sockets;
 use super::source_limit::{SourceLimit, SourcePermit};
 use super::tls::{Accepted, ServerStream, ServerTls, Service};
-pub use crate::net::compat::in_listener::*;
 use crate::raft::peers::PeerService;
 
 /// Concurrent connections across all services.

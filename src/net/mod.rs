@@ -17,7 +17,6 @@
 //! - `random`: cryptographically secure random numbers.
 
 mod admitted;
-mod compat;
 pub mod datagram;
 pub mod frame;
 pub mod health;

@@ -13,7 +13,6 @@ use super::file::{Diagnostics, Keys};
 use super::kind::Field;
 use super::problem::quoted;
 use super::{Millis, PackageName};
-pub use crate::package::compat::in_constraints::*;
 
 /// The package file keys for constraints.
 pub static FIELDS: &[Field] = &[

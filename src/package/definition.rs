@@ -2,11 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use super::Kind;
 use super::kind::{Guarantee, Hold, Replicated, Steering};
 use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName, uuid};
-pub use crate::package::compat::in_definition::*;
 
 /// The agent answers most of these checks from memory; `engine::steering` decides when the provider is called.
 const PROVIDER_CHECK: Check =

@@ -3,7 +3,6 @@
 //! A package is an ordered list of resources that one node owns at a time. This module does no I/O and reads no clock.
 
 pub mod check;
-mod compat;
 pub mod conflict;
 pub mod constraints;
 pub mod definition;
@@ -25,7 +24,6 @@ pub mod units;
 pub(crate) mod unknown_keys;
 pub(crate) mod uuid;
 
-pub use crate::package::compat::in_package::*;
 pub use check::{Check, Page, Question};
 pub use conflict::{Claim, Conflict, addresses, conflicts};
 pub use constraints::{Constraints, Failback, Preference};
@@ -43,7 +41,3 @@ pub(crate) use problem::shell_quoted;
 pub use problem::{Problem, Problems};
 pub use text::{check, diff, restart_needed, to_toml};
 pub use units::Millis;
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use compat::is_fenced;

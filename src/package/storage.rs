@@ -1,7 +1,5 @@
 //! Relates partitions to their disks by device name.
 
-pub use crate::package::compat::in_storage::*;
-
 /// Whether `device` is `lun` or one of its partitions, judging by name: `X`, `X-part1`, `/dev/sda1`, `/dev/nvme0n1p1`.
 /// Conflict detection depends on this, so members of different releases must get the same result.
 pub fn lies_on(device: &str, lun: &str) -> bool {
@@ -29,10 +27,6 @@ pub fn lies_on(device: &str, lun: &str) -> bool {
 pub fn overlap(one: &str, other: &str) -> bool {
     lies_on(one, other) || lies_on(other, one)
 }
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use super::compat::{fencing, is_fenced};
 
 #[cfg(test)]
 mod tests {

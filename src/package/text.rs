@@ -154,10 +154,6 @@ pub(crate) fn changes_resources(old: &Package, new: &Package) -> bool {
     [On::Owner, On::EveryNode].into_iter().any(|on| !same_resources(&old.part(on).resources, &new.part(on).resources))
 }
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use super::compat::runs_alike;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,7 +20,6 @@ mod arrival;
 mod bind;
 mod commit_mark;
 pub mod compact;
-mod compat;
 pub mod consensus;
 pub mod feed;
 pub mod fit;
@@ -37,7 +36,6 @@ pub mod store;
 mod takeover;
 pub mod watched;
 
-pub use crate::raft::compat::in_raft::*;
 pub use bind::wire;
 pub use consensus::{Consensus, DiskTime, Failure, Options, StartError, create_store, create_store_on, identity};
 pub use feed::Changes;

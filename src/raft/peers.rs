@@ -80,7 +80,6 @@ pub trait Peers: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<u8>, PeerError>> + Send;
 
     /// Sets each member's addresses, which calls try if the address that they name does not connect.
-    #[doc(hidden)]
     fn set_addresses(&self, _members: BTreeMap<NodeId, Vec<SocketAddr>>) {}
 }
 

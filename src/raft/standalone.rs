@@ -18,7 +18,6 @@ use super::store::identity::{Identity, create_with};
 use super::store::load::OpenError;
 use super::store::snapshot::{Snapshot, SnapshotHead};
 use crate::engine::State;
-pub use crate::raft::compat::in_standalone::*;
 
 /// The position of a node's log. A later change shows that a leader has been in contact since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

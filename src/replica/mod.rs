@@ -17,7 +17,6 @@ mod redis;
 mod server;
 mod tool;
 
-#[doc(hidden)]
 pub use self::{
     anchor::run as anchor_main, controller::run as controller_main, inspector::run as inspector_main,
     postgresql::adopter_main,

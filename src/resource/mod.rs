@@ -10,12 +10,9 @@
 //! - [`reservation`]: the persistent reservation protocol that takes over a LUN from its previous owner.
 
 pub mod check;
-mod compat;
 // For the simulation.
-#[doc(hidden)]
 pub mod inspector;
 // For the simulation.
-#[doc(hidden)]
 pub mod instance;
 pub mod ip;
 pub(crate) mod launch;
@@ -115,7 +112,3 @@ pub(crate) async fn stop_with_outcome<H: Host>(host: &H, target: &Target) -> Res
         }
     }
 }
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use compat::{filesystem, guarantee, lun};

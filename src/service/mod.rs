@@ -7,12 +7,12 @@ pub mod setup;
 
 use std::process::ExitCode;
 
-use crate::cli::args::{AgentArgs, Args};
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::installation::agent::AgentArgs;
 use crate::daemon;
-pub use crate::daemon::EXIT_DISK_FAILED;
 
 /// Runs `pkgctl agent`.
-pub fn run(args: &Args, agent: &AgentArgs) -> ExitCode {
+pub fn run(args: &GlobalOptions, agent: &AgentArgs) -> ExitCode {
     let options = daemon::Options {
         root: args.root.clone(),
         config: agent.config.clone(),

@@ -18,7 +18,7 @@ use pkgctl::engine::lease::{Fact, Learn, Message};
 use pkgctl::engine::state::DatagramKey;
 use pkgctl::engine::{BootTime, ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
 use pkgctl::host::clock::boot_now;
-use pkgctl::keeper::protocol::{
+use pkgctl::keeper_protocol::{
     Configuration, FRAME_MAX_BYTES, FromKeeper, Op, OperationOutcome, Place, ProgramSpec, ToKeeper, VERSION, Welcome,
 };
 use pkgctl::net::datagram::{self, Keys};

@@ -15,7 +15,7 @@ use nix::sys::signal::Signal;
 use pkgctl::engine::lease::Message;
 use pkgctl::engine::{BootTime, NodeId, Nonce};
 use pkgctl::host::clock::boot_now;
-use pkgctl::keeper::protocol::{Exit, FromKeeper, Op, OperationOutcome, Place, Running, RunningKind, ToKeeper};
+use pkgctl::keeper_protocol::{Exit, FromKeeper, Op, OperationOutcome, Place, Running, RunningKind, ToKeeper};
 use pkgctl::net::datagram;
 use pkgctl::package::{Millis, PackageName};
 

@@ -4,7 +4,7 @@ mod chaos;
 mod cluster;
 mod flat;
 mod power;
-#[cfg(feature = "redb")]
+#[cfg(feature = "store-redb")]
 mod released_redb;
 mod replay;
 mod runtime;

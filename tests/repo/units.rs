@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pkgctl::service::EXIT_DISK_FAILED;
+use pkgctl::EXIT_DISK_FAILED;
 
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 /// The unit to which a package's systemd services are bound.

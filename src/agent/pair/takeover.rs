@@ -43,7 +43,6 @@ pub(crate) struct Takeover<P: Platform> {
 
 impl<P: Platform> Agent<P> {
     /// Returns once a takeover has stopped Raft, or a pair's full disk has room again. The caller must shut this agent down and start another.
-    #[doc(hidden)]
     pub async fn restart_required(&self) {
         let _ = self.takeover.restart.1.recv().await;
     }

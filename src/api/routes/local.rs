@@ -34,16 +34,6 @@ pub trait LocalBackend: Clone + Send + Sync + 'static {
         by: String,
     ) -> impl Future<Output = Result<StandaloneBegun, BackendError>> + Send;
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `go_standalone`")]
-    fn go_alone(
-        &self,
-        request: StandaloneRequest,
-        by: String,
-    ) -> impl Future<Output = Result<StandaloneBegun, BackendError>> + Send {
-        self.go_standalone(request, by)
-    }
-
     /// The state after applying this node's entire log, including trailing entries not known to be committed.
     fn whole_log(&self) -> Result<Arc<ClusterState>, BackendError>;
 

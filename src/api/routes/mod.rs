@@ -53,13 +53,11 @@ use super::backend::Backend;
 use super::failure::ApiError;
 use super::route::Route;
 use super::types::backup::SETTINGS_MAX_BYTES;
-pub use crate::api::compat::in_routes::*;
 
 pub use body::{Body, By};
 pub use cluster::Leaving;
 pub use description::describe;
 pub(crate) use hosts::KnownHosts;
-#[doc(hidden)]
 pub use incidents::incidents_of;
 pub use kv::{APPLIED, CREATED, REVISION};
 pub(crate) use local::erase_route;
@@ -71,7 +69,6 @@ pub use nodes::TermRequest;
 pub use page::page_routes;
 pub use plain::plain_routes;
 pub(crate) use plain::status_routes;
-#[doc(hidden)]
 pub use status::{findings_of, status_of};
 pub(crate) use switchover::WithEffects;
 pub(crate) use tokens::token_command;

@@ -25,7 +25,7 @@ use crate::cli::client::Client;
 use crate::cli::everyday::status::{outside, warnings};
 use crate::cli::exit::Failed;
 use crate::cli::grammar::ClusterCommand;
-use crate::cli::print::{Out, is_verbose, when};
+use crate::cli::print::{Out, when};
 use crate::cli::profile::ProfileArg;
 use crate::engine::standalone::{Confirmation, Former, Standalone};
 use crate::engine::state::Watchdog;
@@ -56,6 +56,9 @@ pub struct ClusterRemove {
     /// Cancel a removal that is in progress
     #[arg(long, conflicts_with = "no_wait")]
     pub undo: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// `pkgctl cluster init`.
@@ -88,18 +91,21 @@ pub struct ClusterJoin {
     /// Do not wait for this node to become a voter
     #[arg(long)]
     pub no_wait: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 pub(in crate::cli) async fn cluster(client: &Client, out: &Out, verb: &ClusterCommand) -> Result<(), Failed> {
     match verb {
         ClusterCommand::Init(init) => create(client, out, init).await,
-        ClusterCommand::Join { args: join, .. } => join_cluster(client, out, join).await,
+        ClusterCommand::Join(join) => join_cluster(client, out, join).await,
         ClusterCommand::Token(options) if *options == TokenOptions::default() => token(client, out).await,
         ClusterCommand::Token(options) => tokens(client, out, options).await,
         ClusterCommand::Secret(secret) => introduction::secret(client, out, secret),
-        ClusterCommand::Remove { args: remove, .. } => remove_node(client, out, remove).await,
+        ClusterCommand::Remove(remove) => remove_node(client, out, remove).await,
         ClusterCommand::Leave(leave) => leave::leave(client, out, leave).await,
-        ClusterCommand::Client { args, options } => operators::issue(client, out, args, options).await,
+        ClusterCommand::Client(verb) => operators::issue(client, out, verb).await,
         ClusterCommand::Role(client_of) => operators::permit(client, out, client_of).await,
         ClusterCommand::Clients => operators::list(client, out).await,
         ClusterCommand::Revoke(revoke) => operators::revoke(client, out, revoke).await,
@@ -184,7 +190,7 @@ async fn join_cluster(client: &Client, out: &Out, verb: &ClusterJoin) -> Result<
     };
     let request = JoinRequest { token, witness: verb.witness };
     let joined: Joined = client.call(Route::JoinCluster, &request).await?;
-    if is_verbose() {
+    if verb.verbose {
         out.progress(&format!("admitted as node {} of cluster {}", joined.node, joined.cluster));
     }
     if !verb.no_wait {

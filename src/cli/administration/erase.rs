@@ -17,7 +17,7 @@ use crate::cli::print::Out;
 /// archived from earlier memberships. The files are not overwritten, so wipe a disk that leaves your control.
 #[derive(Debug, Parser)]
 #[command(name = "erase")]
-pub(in crate::cli) struct Erase {
+pub struct Erase {
     #[command(flatten)]
     typed: Typed,
 }

@@ -1,13 +1,13 @@
 //! Cluster administration: `cluster`, `node`, `replica`, `fence`, `raft` and `kv`.
 
-pub(super) mod cluster;
+pub mod cluster;
 pub(super) mod erase;
 pub(super) mod fence;
 pub mod introduction;
 pub mod kv;
 pub(super) mod leave;
 pub(super) mod members;
-pub(super) mod node;
+pub mod node;
 mod node_list;
 pub(super) mod operators;
 mod quorum;

@@ -52,6 +52,13 @@ pub struct Drain {
     /// package may then start elsewhere by displacing lower-priority packages
     #[arg(long)]
     pub force: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
+    /// Succeed only if the node can then be shut down without losing quorum or a package. Other drained nodes
+    /// count as down
+    #[arg(long, conflicts_with_all = ["force", "no_wait"])]
+    pub reboot_safe: bool,
 }
 
 pub(in crate::cli) fn capacity(given: &str) -> Result<(String, Option<u32>), String> {
@@ -72,24 +79,28 @@ pub struct Leave {
     /// Whether its agent and keeper end right after it.
     #[arg(skip)]
     pub ends: bool,
-}
-
-/// The command line of `pkgctl node leave`.
-#[derive(Clone, Debug, Parser)]
-pub struct Evacuate {
-    #[command(flatten)]
-    pub(in crate::cli) leave: Leave,
     /// Move a package even if the target node fails `pkgctl check`, and stop packages that cannot move. A stopped
     /// package may then start elsewhere by displacing lower-priority packages
     #[arg(long)]
-    pub(in crate::cli) force: bool,
+    pub force: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
+}
+
+/// `pkgctl node stop`.
+#[derive(Clone, Debug, Parser)]
+pub struct NodeStop {
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// Runs the `node` subcommands that call an agent.
 pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand) -> Result<(), Failed> {
-    let (leave, force) = match verb {
-        NodeCommand::Leave { args: Evacuate { leave, force }, .. } => (leave, *force),
-        NodeCommand::Drain { args, reboot_safe, .. } => return drain(client, out, args, *reboot_safe).await,
+    let leave = match verb {
+        NodeCommand::Leave(leave) => leave,
+        NodeCommand::Drain(args) => return drain(client, out, args).await,
         NodeCommand::List => return node_list::list(client, out).await,
         NodeCommand::Undrain { node } => {
             let changed: Changed = client.call(Route::UndrainNode.of(&node), &serde_json::json!({})).await?;
@@ -114,7 +125,7 @@ pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand)
             out.value(&changed);
             return Ok(());
         }
-        NodeCommand::Start | NodeCommand::Stop { .. } => {
+        NodeCommand::Start | NodeCommand::Stop(_) => {
             return Err(Failed::usage("this subcommand cannot be sent to an agent".to_owned()));
         }
     };
@@ -127,7 +138,7 @@ pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand)
     }
     client.named_one("node leave")?;
     if !leave.ends && !leave.when_stopping {
-        return evacuate(client, out, force).await;
+        return evacuate(client, out, leave.force).await;
     }
     match shut_down(client, out).await {
         // As the agent's ExecStop, a failure would leave the unit failed although nothing had to move.
@@ -207,9 +218,9 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
 }
 
 /// Drains a node, and waits for the packages that can move.
-pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain, reboot_safe: bool) -> Result<(), Failed> {
+pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain) -> Result<(), Failed> {
     let node = &verb.node;
-    if reboot_safe {
+    if verb.reboot_safe {
         reboot::preflight(client, node).await?;
     }
     let query = if verb.force { "?force=true" } else { "" };
@@ -235,7 +246,7 @@ pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain, rebo
     };
     out.say(&format!("{node} {state}: it accepts no packages {until}"));
     let result = match result {
-        Ok(()) if reboot_safe => reboot::verify_safe(&client.after_change(), out, node).await,
+        Ok(()) if verb.reboot_safe => reboot::verify_safe(&client.after_change(), out, node).await,
         Ok(()) if leaving.is_empty() => {
             started.warnings.extend(advise_on_shutdown(client, out, node).await);
             Ok(())

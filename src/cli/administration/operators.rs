@@ -38,11 +38,6 @@ pub struct ClusterClient {
     /// Remove an operator's restriction to some packages
     #[arg(long, requires = "role", conflicts_with = "packages")]
     pub all_packages: bool,
-}
-
-/// The options of `pkgctl cluster client` that [`ClusterClient`] cannot hold.
-#[derive(Debug, Default, PartialEq, clap::Args)]
-pub(in crate::cli) struct CertificateOptions {
     /// Let the certificate expire after this time, such as 12h or 90d, or `never` [default: as the user's previous
     /// certificate, or never for a new user]
     #[arg(long, value_name = "TIME", value_parser = validity)]
@@ -92,14 +87,9 @@ pub struct ClusterRevoke {
 }
 
 /// `pkgctl cluster client NAME`. The private key is generated locally and never sent.
-pub(in crate::cli) async fn issue(
-    client: &Client,
-    out: &Out,
-    verb: &ClusterClient,
-    options: &CertificateOptions,
-) -> Result<(), Failed> {
+pub(in crate::cli) async fn issue(client: &Client, out: &Out, verb: &ClusterClient) -> Result<(), Failed> {
     let name = &verb.name;
-    if verb.role.is_none() && !options.replace {
+    if verb.role.is_none() && !verb.replace {
         refuse_new_user(client, name).await?;
     }
     let dir = verb.out.clone().unwrap_or_else(|| PathBuf::from(format!("pkgctl-{name}")));
@@ -119,12 +109,12 @@ pub(in crate::cli) async fn issue(
         None => "has this user's role",
     };
     let request = ClientRequest { request: key.request(), grant };
-    let valid = match options.valid_for {
+    let valid = match verb.valid_for {
         Some(Validity::Seconds(seconds)) => format!("&valid_s={seconds}"),
         Some(Validity::Permanent) => "&permanent=true".to_owned(),
         None => String::new(),
     };
-    let target = Route::IssueClient.of(name).query(&format!("replace={}{valid}", options.replace));
+    let target = Route::IssueClient.of(name).query(&format!("replace={}{valid}", verb.replace));
     let CertificateIssued { issued, expires, replaced, warnings } = client.call(target, &request).await?;
     let checked = Credentials::parse(&issued.certificate, &key.pem(), &issued.authority);
     checked.map_err(|e| Failed::outcome(format!("the issued certificate is invalid: {e}")))?;

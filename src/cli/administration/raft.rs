@@ -43,7 +43,7 @@ pub(in crate::cli) async fn raft(client: &Client, out: &Out, verb: &RaftCommand)
     match verb {
         RaftCommand::Status => status(client, out).await,
         RaftCommand::Add(verb) => members::add(client, out, verb).await,
-        RaftCommand::Remove { args: verb, .. } => cluster::remove_node(client, out, verb).await,
+        RaftCommand::Remove(verb) => cluster::remove_node(client, out, verb).await,
         RaftCommand::StepDown(verb) => {
             let request = StepDownRequest { to: verb.to.clone() };
             change_leader(client, out, Route::StepDown, &request).await

@@ -12,7 +12,6 @@ use crate::api::route::Route;
 use crate::api::types::operations::{CopyRequest, SeedRequest};
 use crate::api::types::{Changed, Examined, NodeRequest, Progress};
 use crate::cli::client::Client;
-pub use crate::cli::compat::args::ReplicaArgs;
 use crate::cli::exit::Failed;
 use crate::cli::follow::{follow, report};
 use crate::cli::grammar::ReplicaCommand;
@@ -46,7 +45,7 @@ Examples:
 /// position at which the primary stopped, and every file has the size that it had then. Otherwise nothing is changed.
 #[derive(Debug, Parser)]
 #[command(name = "adopt")]
-pub(in crate::cli) struct Adopt {
+pub struct Adopt {
     /// The package
     package: PackageName,
     /// The node with the data

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// If a stolen key may already have been used, create a new cluster instead.
 #[derive(Debug, Parser)]
 #[command(name = "rotate-ca")]
-pub(in crate::cli) struct RotateCa {
+pub struct RotateCa {
     /// Do not wait for the rotation to finish
     #[arg(long)]
     no_wait: bool,

@@ -12,7 +12,7 @@ use crate::package::pasted;
 
 /// The options of `pkgctl cluster token`.
 #[derive(Debug, Default, PartialEq, clap::Args)]
-pub(in crate::cli) struct TokenOptions {
+pub struct TokenOptions {
     /// List the unused join tokens instead
     #[arg(long, conflicts_with = "cancel")]
     list: bool,

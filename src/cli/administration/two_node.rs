@@ -8,10 +8,10 @@ use tokio::time::{sleep, timeout};
 use crate::api::route::{Route, Target};
 use crate::api::types::two_node::{PeerStatus, TwoNodeRequest, TwoNodeStatus};
 use crate::api::types::{Changed, Status, WorkedOn};
-use crate::cli::args::Args;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::follow::follow;
+use crate::cli::grammar::GlobalOptions;
 use crate::cli::print::Out;
 use crate::cli::{changed, effects};
 use crate::engine::maintenance::Scope;
@@ -126,7 +126,7 @@ pub(super) async fn release_vote(client: &Client, out: &Out) {
 }
 
 /// Warns that a node which is about to stop cannot hand over, because it is not in contact with its peer.
-pub(crate) async fn warn_if_alone(args: &Args) {
+pub(crate) async fn warn_if_alone(args: &GlobalOptions) {
     let Ok(client) = args.api_client() else { return };
     let Some(peer) = mode(&client).await.peer.filter(|peer| peer.votes) else { return };
     if client.get::<Status>(Route::Status).await.is_ok_and(|status| status.stale) {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Parser;
 use tokio::time::timeout;
 
 use super::init::{Loaded, load};
@@ -17,13 +16,10 @@ use crate::cli::print::Out;
 use crate::package::parse::{located, parse_sound_part, take_advice};
 use crate::package::{Advice, Finding, NodeName, Package, PackageName, Problems, to_toml};
 
-/// `pkgctl check`.
-#[derive(Clone, Debug, Parser)]
+/// What `pkgctl check` acts on.
+#[derive(Clone, Debug)]
 pub struct CheckArgs {
-    /// The package
     pub package: PackageName,
-    /// Check this file [default: the stored definition or, if there is none, the file that `init` would read]
-    #[arg(short, long)]
     pub file: Option<PathBuf>,
 }
 

@@ -88,12 +88,12 @@ async fn store(client: &Client, out: &Out, verb: &Edit, before: &PackageDetail, 
         );
         return Err(Failed::rejected(message).with_code(Some("revision_moved".to_owned())));
     }
-    init::init_with(client, out, &update(name, file, verb.restart), verb.force).await
+    init::init(client, out, &update(name, file, verb.restart, verb.force)).await
 }
 
 /// The arguments of `pkgctl init PACKAGE -f FILE --update [--restart]`.
-pub(in crate::cli) fn update(package: &PackageName, file: &Path, restart: bool) -> Init {
-    Init { package: package.clone(), file: Some(file.to_owned()), update: true, restart, no_wait: false }
+pub(in crate::cli) fn update(package: &PackageName, file: &Path, restart: bool, force: bool) -> Init {
+    Init { package: package.clone(), file: Some(file.to_owned()), update: true, restart, no_wait: false, force }
 }
 
 async fn run_editor(file: &Path) -> Result<(), Failed> {

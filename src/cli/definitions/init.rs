@@ -29,33 +29,18 @@ use crate::package::kind::database_replacement;
 use crate::package::text::{changes_resources, interruption};
 use crate::package::{Package, PackageName, diff, parse, pasted, restart_needed};
 
-/// `pkgctl init`.
-#[derive(Clone, Debug, Parser)]
+/// A request to store a definition, from `init`, `edit` or `apply`.
+#[derive(Clone, Debug)]
 pub struct Init {
-    /// The package
     pub package: PackageName,
-    /// The package file [default: ./PACKAGE.toml, then /etc/pkgctl/packages/PACKAGE.toml]
-    #[arg(short, long)]
+    /// `None` for the default locations.
     pub file: Option<PathBuf>,
-    /// Replace the stored definition if it differs from the file
-    #[arg(long)]
+    /// Replace a stored definition that differs.
     pub update: bool,
-    /// Allow the update to stop or restart running resources
-    #[arg(long, requires = "update")]
+    /// Allow the update to stop or restart running resources.
     pub restart: bool,
-    /// Do not wait for the update to finish
-    #[arg(long, requires = "update")]
     pub no_wait: bool,
-}
-
-/// All arguments of `pkgctl init`. [`Init`] cannot gain fields without breaking programs that construct it.
-#[derive(Clone, Debug, Parser)]
-pub struct InitOptions {
-    /// The package and its file.
-    #[command(flatten)]
-    pub init: Init,
-    /// Update a running package even if it or a dependent package is not expected to run afterwards
-    #[arg(long, requires = "update")]
+    /// Skip the preflight of an update.
     pub force: bool,
 }
 
@@ -66,15 +51,14 @@ pub struct Delete {
     pub package: PackageName,
 }
 
-/// Stores a new definition, or shows how it differs from the stored one and, with `--update`, replaces that. `force` skips the
-/// preflight of an update.
-pub(in crate::cli) async fn init_with(client: &Client, out: &Out, verb: &Init, force: bool) -> Result<(), Failed> {
+/// Stores a new definition, or shows how it differs from the stored one and, with `--update`, replaces that.
+pub(in crate::cli) async fn init(client: &Client, out: &Out, verb: &Init) -> Result<(), Failed> {
     let loaded = load(client, &verb.package, verb.file.as_deref()).await?;
-    store(client, out, verb, force, loaded).await
+    store(client, out, verb, loaded).await
 }
 
-/// [`init_with`] for a definition from any source.
-pub(super) async fn store(client: &Client, out: &Out, verb: &Init, force: bool, loaded: Loaded) -> Result<(), Failed> {
+/// [`init`] for a definition from any source.
+pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loaded) -> Result<(), Failed> {
     let Loaded { shown, text, mut definition, .. } = loaded;
     for warning in &paste_warnings(&definition) {
         out.warn(warning);
@@ -106,8 +90,9 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, force: bool, 
     let before = rollout::status(client, name).await?;
     let restarts = check_update(verb, &stored, &definition, &before)?;
     let lacking = checked.allowed()?;
-    let changed =
-        define(client, &definition, Some(&stored), force).await.map_err(|refusal| checked.locate_refusal(refusal))?;
+    let changed = define(client, &definition, Some(&stored), verb.force)
+        .await
+        .map_err(|refusal| checked.locate_refusal(refusal))?;
     let index = changed.index;
     let mut forced = ForcedStops::default();
     let after = rollout::status(&client.after_change(), name).await?;

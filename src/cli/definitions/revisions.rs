@@ -1,7 +1,7 @@
 //! Earlier definitions: `pkgctl show --revisions|--revision N` and `pkgctl init --revision N`.
 
 use super::init::{Init, Loaded, store};
-use super::show::{ShowOptions, print_definition};
+use super::show::{Show, print_definition};
 use crate::api::route::Route;
 use crate::api::types::revisions::RevisionView;
 use crate::cli::client::Client;
@@ -9,27 +9,11 @@ use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
 use crate::package::{PackageName, to_toml};
 
-/// The options of `pkgctl show` that [`ShowOptions`] cannot hold.
-#[derive(Debug, Default, PartialEq, clap::Args)]
-pub(in crate::cli) struct RevisionOptions {
-    /// List the package's revisions: the current definition and the ten before it, even if the package was deleted
-    #[arg(long, conflicts_with = "revision")]
-    revisions: bool,
-    /// Print this revision; `pkgctl init PACKAGE --update --revision N` restores it
-    #[arg(long, value_name = "N")]
-    revision: Option<u64>,
-}
-
-pub(in crate::cli) async fn show(
-    client: &Client,
-    out: &Out,
-    verb: &ShowOptions,
-    options: &RevisionOptions,
-) -> Result<(), Failed> {
-    let package = &verb.show.package;
+pub(in crate::cli) async fn show(client: &Client, out: &Out, verb: &Show) -> Result<(), Failed> {
+    let package = &verb.package;
     let request = async |query: &str| client.get(Route::PackageRevisions.of(package).query(query)).await;
     let revisions: Vec<RevisionView> = verb.freshness.read(out, request).await?;
-    if let Some(number) = options.revision {
+    if let Some(number) = verb.revision {
         let found = select(revisions, package, number)?;
         return print_definition(out, found.revision, &found.definition, found.masked);
     }
@@ -44,13 +28,7 @@ pub(in crate::cli) async fn show(
 }
 
 /// Stores an earlier definition as if it came from a file, so that an update is checked, watched and rolled back as usual.
-pub(in crate::cli) async fn restore(
-    client: &Client,
-    out: &Out,
-    verb: &Init,
-    force: bool,
-    number: u64,
-) -> Result<(), Failed> {
+pub(in crate::cli) async fn restore(client: &Client, out: &Out, verb: &Init, number: u64) -> Result<(), Failed> {
     let package = &verb.package;
     crate::cli::changed::note(false);
     let found = select(client.get(Route::PackageRevisions.of(package)).await?, package, number)?;
@@ -59,7 +37,7 @@ pub(in crate::cli) async fn restore(
     }
     let definition = found.definition.as_written();
     let loaded = Loaded { shown: format!("revision {number}"), text: to_toml(&definition), definition, is_new: true };
-    store(client, out, verb, force, loaded).await
+    store(client, out, verb, loaded).await
 }
 
 fn select(revisions: Vec<RevisionView>, package: &PackageName, number: u64) -> Result<RevisionView, Failed> {

@@ -23,15 +23,14 @@ use crate::package::{NodeName, Package, PackageName, to_toml};
 pub struct Show {
     /// The package
     pub package: PackageName,
-}
-
-/// The command line of `pkgctl show`.
-#[derive(Clone, Debug, Parser)]
-pub struct ShowOptions {
     #[command(flatten)]
-    pub(in crate::cli) show: Show,
-    #[command(flatten)]
-    pub(in crate::cli) freshness: Freshness,
+    pub(super) freshness: Freshness,
+    /// List the package's revisions: the current definition and the ten before it, even if the package was deleted
+    #[arg(long, conflicts_with = "revision")]
+    pub revisions: bool,
+    /// Print this revision; `pkgctl init PACKAGE --update --revision N` restores it
+    #[arg(long, value_name = "N")]
+    pub revision: Option<u64>,
 }
 
 /// The option of reads that otherwise need quorum.
@@ -60,9 +59,9 @@ impl Freshness {
 }
 
 /// Prints a definition as a package file.
-pub(in crate::cli) async fn show(client: &Client, out: &Out, verb: &Show, freshness: Freshness) -> Result<(), Failed> {
+pub(in crate::cli) async fn show(client: &Client, out: &Out, verb: &Show) -> Result<(), Failed> {
     let request = async |query: &str| client.get(Route::Package.of(&verb.package).query(query)).await;
-    let stored: PackageDetail = freshness.read(out, request).await?;
+    let stored: PackageDetail = verb.freshness.read(out, request).await?;
     print_definition(out, stored.view.revision, &stored.definition, !is_admin(client).await?)
 }
 

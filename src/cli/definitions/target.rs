@@ -9,7 +9,7 @@ use crate::package::{BadName, PackageName};
 
 /// `pkgctl init`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct InitCommand {
+pub struct InitCommand {
     /// The package, or the path of its file
     #[arg(value_name = "PACKAGE|FILE", value_parser = name_or_path, required_unless_present = "file")]
     package: Option<PathBuf>,
@@ -27,25 +27,13 @@ pub(in crate::cli) struct InitCommand {
     no_wait: bool,
     /// Update a running package even if it or a dependent package is not expected to run afterwards
     #[arg(long, requires = "update")]
-    pub force: bool,
+    force: bool,
     /// Use this revision from `pkgctl show --revisions` instead of a file
     #[arg(long, value_name = "N", conflicts_with = "file")]
     pub revision: Option<u64>,
 }
 
 impl InitCommand {
-    pub(in crate::cli) fn of(init: &Init, force: bool) -> Self {
-        Self {
-            package: Some(init.package.as_str().into()),
-            file: init.file.clone(),
-            update: init.update,
-            restart: init.restart,
-            no_wait: init.no_wait,
-            force,
-            revision: None,
-        }
-    }
-
     pub(in crate::cli) fn target(&self) -> Target<'_> {
         Target { arguments: self.package.as_slice(), file: self.file.as_ref() }
     }
@@ -55,13 +43,13 @@ impl InitCommand {
             return Err(Failed::usage("--revision needs a package's name, not a file".to_owned()));
         }
         let (package, file) = self.target().resolve()?;
-        Ok(Init { package, file, update: self.update, restart: self.restart, no_wait: self.no_wait })
+        Ok(Init { package, file, update: self.update, restart: self.restart, no_wait: self.no_wait, force: self.force })
     }
 }
 
 /// `pkgctl check`.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct CheckCommand {
+#[derive(Debug, clap::Args)]
+pub struct CheckCommand {
     /// The package, or the path of its file; --offline accepts several
     #[arg(value_name = "PACKAGE|FILE", value_parser = name_or_path, num_args = 1..)]
     #[arg(required_unless_present_any = ["file", "config", "schema"])]
@@ -78,12 +66,6 @@ pub(in crate::cli) struct CheckCommand {
     /// Print the JSON Schema of package files instead, for editors
     #[arg(long, conflicts_with_all = ["package", "file", "offline", "config"])]
     pub schema: bool,
-}
-
-impl From<&CheckArgs> for CheckCommand {
-    fn from(args: &CheckArgs) -> Self {
-        Self { package: vec![args.package.as_str().into()], file: args.file.clone(), ..Self::default() }
-    }
 }
 
 impl CheckCommand {

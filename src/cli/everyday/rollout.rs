@@ -33,6 +33,9 @@ pub struct Restart {
     /// Do not wait for the restart to finish
     #[arg(long)]
     pub no_wait: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// `pkgctl restart P`.

@@ -7,7 +7,6 @@ use crate::api::types::{Changed, NodeRequest};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::follow::follow;
-use crate::cli::grammar::Steps;
 use crate::cli::print::Out;
 use crate::engine::Reply;
 use crate::engine::outcome::start::started;
@@ -15,7 +14,7 @@ use crate::package::{NodeName, PackageName};
 
 /// `pkgctl run`.
 #[derive(Debug, clap::Args)]
-pub(in crate::cli) struct RunCommand {
+pub struct RunCommand {
     /// One or more packages
     #[arg(id = "package", value_name = "PACKAGE", required = true, num_args = 1..)]
     pub packages: Vec<PackageName>,
@@ -25,28 +24,9 @@ pub(in crate::cli) struct RunCommand {
     /// Do not wait for the package to start
     #[arg(long)]
     pub no_wait: bool,
-    #[command(flatten)]
-    _steps: Steps,
-}
-
-impl From<&RunArgs> for RunCommand {
-    fn from(args: &RunArgs) -> Self {
-        let packages = vec![args.package.clone()];
-        Self { packages, node: args.node.clone(), no_wait: args.no_wait, _steps: Steps::default() }
-    }
-}
-
-/// `pkgctl run` of one package.
-#[derive(Clone, Debug, Parser)]
-pub struct RunArgs {
-    /// The package
-    pub package: PackageName,
-    /// Re-enable only this node; the package may still start on another eligible node
-    #[arg(long)]
-    pub node: Option<NodeName>,
-    /// Do not wait for the package to start
-    #[arg(long)]
-    pub no_wait: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// `pkgctl clear`.
@@ -60,8 +40,7 @@ pub struct Clear {
 }
 
 /// `pkgctl run P [--node N]`.
-pub async fn run(client: &Client, out: &Out, verb: &RunArgs) -> Result<(), Failed> {
-    let package = &verb.package;
+pub(super) async fn run(client: &Client, out: &Out, package: &PackageName, verb: &RunCommand) -> Result<(), Failed> {
     let changed = request(client, package, verb.node.clone()).await?;
     if verb.no_wait {
         out.say(&requested(package));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::run::{self, RunArgs, RunCommand};
+use super::run::{self, RunCommand};
 use super::stop::{self, HaltCommand};
 use crate::api::route::Route;
 use crate::api::types::PackageDetail;
@@ -26,8 +26,7 @@ type Outcomes<'a> = BTreeMap<&'a PackageName, Result<Value, Failed>>;
 pub(in crate::cli) async fn run(client: &Client, out: &Out, verb: &RunCommand) -> Result<(), Failed> {
     let packages = &verb.packages;
     if let [package] = &packages[..] {
-        let one = RunArgs { package: package.clone(), node: verb.node.clone(), no_wait: verb.no_wait };
-        return run::run(client, out, &one).await;
+        return run::run(client, out, package, verb).await;
     }
     let mut outcomes = Outcomes::new();
     let mut requested = Vec::new();

@@ -30,11 +30,6 @@ const DISABLED_SHOWN: usize = 3;
 pub struct StatusArgs {
     /// Show this package in detail
     pub package: Option<PackageName>,
-}
-
-/// The options of `pkgctl status` that [`StatusArgs`] cannot hold.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct StatusOptions {
     /// Act as a Nagios plugin: print a summary and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown)
     #[arg(long)]
     pub check: bool,

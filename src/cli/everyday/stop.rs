@@ -32,11 +32,14 @@ pub struct Stop {
     /// Do not wait for the outcome
     #[arg(long)]
     pub no_wait: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// `pkgctl halt`.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct HaltCommand {
+#[derive(Debug, clap::Args)]
+pub struct HaltCommand {
     /// One or more packages
     #[arg(id = "package", value_name = "PACKAGE", required_unless_present = "all", num_args = 1..)]
     pub packages: Vec<PackageName>,
@@ -52,28 +55,22 @@ pub(in crate::cli) struct HaltCommand {
     /// Do not wait for the outcome
     #[arg(long)]
     pub no_wait: bool,
-}
-
-impl From<&Halt> for HaltCommand {
-    fn from(args: &Halt) -> Self {
-        Self { packages: vec![args.package.clone()], no_wait: args.no_wait, ..Self::default() }
-    }
-}
-
-/// `pkgctl halt` of one package.
-#[derive(Clone, Debug, Parser)]
-pub struct Halt {
-    /// The package
-    pub package: PackageName,
-    /// Do not wait for the outcome
-    #[arg(long)]
-    pub no_wait: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 impl HaltCommand {
     /// The same as `stop --everywhere`.
     pub(super) fn of(&self, package: &PackageName) -> Stop {
-        Stop { package: package.clone(), node: None, everywhere: true, force: self.force, no_wait: self.no_wait }
+        Stop {
+            package: package.clone(),
+            node: None,
+            everywhere: true,
+            force: self.force,
+            no_wait: self.no_wait,
+            verbose: self.verbose,
+        }
     }
 }
 

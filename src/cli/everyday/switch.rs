@@ -29,22 +29,18 @@ pub struct Move {
     /// Do not wait for the outcome
     #[arg(long)]
     pub no_wait: bool,
-}
-
-/// The command line of `pkgctl move`.
-#[derive(Clone, Debug, Parser)]
-pub struct Switchover {
-    #[command(flatten)]
-    pub(in crate::cli) target: Move,
     /// Move even if the package or a dependent package is not expected to run afterwards
     #[arg(long)]
-    pub(in crate::cli) force: bool,
+    pub force: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// `pkgctl move P [--to N]`.
-pub async fn switch(client: &Client, out: &Out, verb: &Move, force: bool) -> Result<(), Failed> {
+pub async fn switch(client: &Client, out: &Out, verb: &Move) -> Result<(), Failed> {
     let package = &verb.package;
-    let started = request(client, package, verb.to.clone().or_else(|| verb.node.clone()), force).await?;
+    let started = request(client, package, verb.to.clone().or_else(|| verb.node.clone()), verb.force).await?;
     note_unverified_position(client, out, &started.answer).await;
     if verb.no_wait {
         for warning in &started.warnings {

@@ -2,58 +2,44 @@
 
 use clap::Subcommand;
 
-use super::{Steps, examples};
+use super::examples;
+use crate::cli::administration::cluster::{ClusterInit, ClusterJoin, ClusterRemove};
 use crate::cli::administration::erase::Erase;
+use crate::cli::administration::introduction::ClusterSecret;
 use crate::cli::administration::kv::cluster_backup::{ClusterBackup, ClusterRestore};
-use crate::cli::administration::node::{Drain, Evacuate, capacity};
+use crate::cli::administration::leave::ClusterLeave;
+use crate::cli::administration::members::RaftAdd;
+use crate::cli::administration::node::{Drain, Leave, NodeStop, capacity};
+use crate::cli::administration::raft::StepDown;
 use crate::cli::administration::replica::Adopt;
 use crate::cli::administration::rotate_ca::RotateCa;
+use crate::cli::administration::standalone::ForceStandalone;
 use crate::cli::administration::tokens::TokenOptions;
 use crate::cli::administration::two_node::TwoNodeArgs;
 use crate::cli::administration::{leave, operators, standalone};
-use crate::cli::args::{
-    ClusterInit, ClusterJoin, ClusterLeave, ClusterRemove, ClusterSecret, ForceStandalone, RaftAdd, StepDown, Typed,
-};
+use crate::cli::confirm::Typed;
 use crate::package::{NodeName, PackageName};
 
 /// `pkgctl cluster …`.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum ClusterCommand {
+pub enum ClusterCommand {
     /// Create a cluster with this node as its only member
     Init(ClusterInit),
     /// Join a cluster with a join token, or with a member's address and the shared secret
-    #[group(skip)]
-    Join {
-        #[command(flatten)]
-        args: ClusterJoin,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Join(ClusterJoin),
     /// Create a join token, which admits one node and expires after one hour
     Token(TokenOptions),
     /// Create the shared secret that lets nodes join without a token, or show its fingerprint if it exists
     Secret(ClusterSecret),
     /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal waits
     /// or is refused. The machine can join again only as a new node
-    #[group(skip)]
-    Remove {
-        #[command(flatten)]
-        args: ClusterRemove,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Remove(ClusterRemove),
     /// Leave a cluster that has lost quorum or has no other voter; halt this node's packages first
     #[command(after_help = leave::EXAMPLES)]
     Leave(ClusterLeave),
     /// Issue a client certificate, so that a remote user can use pkgctl from outside the cluster
     #[command(after_help = examples::CLIENT)]
-    #[group(skip)]
-    Client {
-        #[command(flatten)]
-        args: operators::ClusterClient,
-        #[command(flatten)]
-        options: operators::CertificateOptions,
-    },
+    Client(operators::ClusterClient),
     /// Change a remote user's role
     Role(operators::ClusterRole),
     /// List the remote users who have client certificates
@@ -79,7 +65,7 @@ pub(in crate::cli) enum ClusterCommand {
 
 /// `pkgctl node …`.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum NodeCommand {
+pub enum NodeCommand {
     /// List the nodes with their states, versions, roles and packages
     List,
     /// Start pkgctl's two daemons on this node: the agent (consensus and API) and the keeper (resources and lease)
@@ -88,36 +74,16 @@ pub(in crate::cli) enum NodeCommand {
     /// always starts the node in DIR.
     Start,
     /// Move packages off this node, stop those that cannot move, then stop pkgctl's daemons
-    #[group(skip)]
-    Stop {
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Stop(NodeStop),
     /// Prepare this node for a shutdown: move its packages away, and accept no packages for the next two minutes. The
     /// node remains a cluster member
-    #[group(skip)]
-    Leave {
-        #[command(flatten)]
-        args: Evacuate,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Leave(Leave),
     /// Move packages off a node and place no new ones on it
     ///
     /// Without --force, a package that no other node can take keeps running on the node, and the command exits with 1.
     /// A package that fails to start on its target returns to the drained node.
     #[command(after_help = examples::DRAIN)]
-    #[group(skip)]
-    Drain {
-        #[command(flatten)]
-        args: Drain,
-        #[command(flatten)]
-        _steps: Steps,
-        /// Succeed only if the node can then be shut down without losing quorum or a package. Other drained nodes
-        /// count as down
-        #[arg(long, conflicts_with_all = ["force", "no_wait"])]
-        reboot_safe: bool,
-    },
+    Drain(Drain),
     /// Allow a drained node to run packages again
     Undrain {
         /// The node
@@ -135,7 +101,7 @@ pub(in crate::cli) enum NodeCommand {
 
 /// `pkgctl raft …`.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum RaftCommand {
+pub enum RaftCommand {
     /// Show this node's role, term and indexes, and every member as the leader sees it
     Status,
     /// Add a running node that has the shared secret. On a node that is in no cluster, adding its own name creates a
@@ -143,13 +109,7 @@ pub(in crate::cli) enum RaftCommand {
     Add(RaftAdd),
     /// Remove a node and its fence devices. An online node's packages move first; if one cannot, the removal waits
     /// or is refused. The machine can join again only as a new node
-    #[group(skip)]
-    Remove {
-        #[command(flatten)]
-        args: ClusterRemove,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Remove(ClusterRemove),
     /// Transfer leadership from the current leader to another voter
     StepDown(StepDown),
     /// Make this node the leader, by a transfer or, if there is no leader, by an election
@@ -166,7 +126,7 @@ pub(in crate::cli) enum RaftCommand {
 
 /// `pkgctl replica`.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum ReplicaCommand {
+pub enum ReplicaCommand {
     /// Show the role, sync state and lag of each copy
     Status {
         /// The package [default: all]

@@ -1,33 +1,40 @@
 //! The top-level subcommands, with their help texts.
-//!
-//! A variant with fields needs `group(skip)`, or clap would name two argument groups alike: the variant's and that of its struct.
 
 use clap::Subcommand;
 
-use super::{ClusterCommand, NodeCommand, RaftCommand, ReplicaCommand, Steps, examples};
+use super::{ClusterCommand, NodeCommand, RaftCommand, ReplicaCommand, examples};
+use crate::cli::administration::fence::FenceArgs;
 use crate::cli::administration::{fence, kv, raft, replica};
-use crate::cli::args::{
-    AgentArgs, Apply, Clear, Completions, Delete, Doctor, Edit, Exec, FenceArgs, FirstBoot, Logs, Reload, Restart,
-    Serve, SetupArgs, ShowOptions, StatusArgs, Stop,
-};
+use crate::cli::definitions::apply::Apply;
+use crate::cli::definitions::edit::Edit;
 use crate::cli::definitions::import;
+use crate::cli::definitions::init::Delete;
 use crate::cli::definitions::new::New;
-use crate::cli::definitions::revisions::RevisionOptions;
+use crate::cli::definitions::show::Show;
 use crate::cli::definitions::target::{CheckCommand, InitCommand};
-use crate::cli::everyday::logs::LogsOptions;
+use crate::cli::everyday::exec::Exec;
+use crate::cli::everyday::logs::Logs;
 use crate::cli::everyday::maintenance;
-use crate::cli::everyday::run::RunCommand;
-use crate::cli::everyday::status::StatusOptions;
-use crate::cli::everyday::stop::HaltCommand;
-use crate::cli::everyday::switch::Switchover;
-use crate::cli::installation::{first_boot, serve, witness};
+use crate::cli::everyday::reload::Reload;
+use crate::cli::everyday::rollout::Restart;
+use crate::cli::everyday::run::{Clear, RunCommand};
+use crate::cli::everyday::status::StatusArgs;
+use crate::cli::everyday::stop::{HaltCommand, Stop};
+use crate::cli::everyday::switch::Move;
+use crate::cli::installation::agent::AgentArgs;
+use crate::cli::installation::first_boot::{self, FirstBoot};
+use crate::cli::installation::manual::Completions;
+use crate::cli::installation::serve::{self, Serve};
+use crate::cli::installation::setup::SetupArgs;
+use crate::cli::installation::witness;
+use crate::cli::monitoring::doctor::Doctor;
 use crate::cli::monitoring::{history, plan, ui};
 use crate::cli::testing::{drill, notify, tune};
-use crate::lab::demo::DemoOptions;
+use crate::lab::demo::DemoArgs;
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Command {
+pub enum Command {
     /// Create a package from its file, or update it with --update
     ///
     /// A new package is halted until `pkgctl run`.
@@ -38,13 +45,7 @@ pub(in crate::cli) enum Command {
     List,
     /// Print a package's stored definition as a package file
     #[command(after_help = examples::SHOW)]
-    #[group(skip)]
-    Show {
-        #[command(flatten)]
-        args: ShowOptions,
-        #[command(flatten)]
-        options: RevisionOptions,
-    },
+    Show(Show),
     /// Edit a package's stored definition in $VISUAL or $EDITOR
     ///
     /// Comments are not stored. A failed edit is kept in a file, which the error names; it can contain secrets, so delete
@@ -70,44 +71,20 @@ pub(in crate::cli) enum Command {
     /// The package's replicated and `on = "every-node"` resources also stop on that node; `pkgctl move` keeps them
     /// running. To stop the package on all nodes, use `pkgctl halt`.
     #[command(after_help = examples::STOP)]
-    #[group(skip)]
-    Stop {
-        #[command(flatten)]
-        args: Stop,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Stop(Stop),
     /// Stop a package on all nodes until `pkgctl run`
     #[command(after_help = examples::HALT)]
-    #[group(skip)]
-    Halt {
-        #[command(flatten)]
-        args: HaltCommand,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Halt(HaltCommand),
     /// Move a package to another node gracefully (switchover)
     #[command(after_help = examples::MOVE)]
-    #[group(skip)]
-    Move {
-        #[command(flatten)]
-        args: Switchover,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Move(Move),
     /// Restart a package; it may move to a standby
     ///
     /// A package restarts on its current node, unless it has replicated or `on = "every-node"` resources. Those restart
     /// one node at a time, standbys first, and the package moves to a healthy standby if there is one. Dependent
     /// packages stop first and start again afterwards.
     #[command(after_help = examples::RESTART)]
-    #[group(skip)]
-    Restart {
-        #[command(flatten)]
-        args: Restart,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Restart(Restart),
     /// Reload a package's services without stopping them
     ///
     /// A program, container or PostgreSQL server receives SIGHUP, a script or OCF agent runs its `reload` action, a
@@ -131,22 +108,10 @@ pub(in crate::cli) enum Command {
     Delete(Delete),
     /// Show the cluster and its packages, or one package in detail
     #[command(after_help = examples::STATUS)]
-    #[group(skip)]
-    Status {
-        #[command(flatten)]
-        args: StatusArgs,
-        #[command(flatten)]
-        options: StatusOptions,
-    },
+    Status(StatusArgs),
     /// Show a package's log: program output and pkgctl's messages
     #[command(after_help = examples::LOGS)]
-    #[group(skip)]
-    Logs {
-        #[command(flatten)]
-        args: Logs,
-        #[command(flatten)]
-        options: LogsOptions,
-    },
+    Logs(Logs),
     /// Monitor and manage the cluster in the terminal
     #[command(after_help = examples::TOP)]
     Top,
@@ -155,14 +120,7 @@ pub(in crate::cli) enum Command {
     Ui(ui::UiArgs),
     /// Show past incidents, or the timeline of one failover
     #[command(after_help = history::EXAMPLES)]
-    #[group(skip)]
-    History {
-        #[command(flatten)]
-        args: history::HistoryArgs,
-        /// List the changes that users have made instead
-        #[arg(long)]
-        changes: bool,
-    },
+    History(history::HistoryArgs),
     /// Preview the effect of a node failure, drain or package update
     #[command(after_help = plan::EXAMPLES)]
     Plan(plan::PlanArgs),
@@ -176,14 +134,7 @@ pub(in crate::cli) enum Command {
     ///
     /// Each finding is either a problem or advice. Exits with 1 if there is a problem, and otherwise with 0.
     #[command(after_help = examples::DOCTOR)]
-    #[group(skip)]
-    Doctor {
-        #[command(flatten)]
-        args: Doctor,
-        /// Print the advice for every package
-        #[arg(short, long)]
-        verbose: bool,
-    },
+    Doctor(Doctor),
     /// Create or join a cluster; manage members and remote users
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -203,13 +154,7 @@ pub(in crate::cli) enum Command {
     #[command(subcommand, after_help = replica::EXAMPLES)]
     Replica(ReplicaCommand),
     /// Test a switchover and measure downtime (interrupts service)
-    #[group(skip)]
-    Drill {
-        #[command(flatten)]
-        args: drill::DrillArgs,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Drill(drill::DrillArgs),
     /// Measure stalls and I/O latency, and choose a safe lease duration
     Tune(tune::TuneArgs),
     /// Send a test notification
@@ -219,24 +164,11 @@ pub(in crate::cli) enum Command {
     ///
     /// Writes package files, and option files for fence devices. The cluster is not changed.
     #[command(after_help = import::EXAMPLES)]
-    #[group(skip)]
-    Import {
-        #[command(flatten)]
-        args: import::ImportArgs,
-        /// Also list the settings without effect
-        #[arg(short, long)]
-        verbose: bool,
-    },
+    Import(import::ImportArgs),
     /// Install and start pkgctl on this machine
     ///
     /// Installs the binary, the systemd units and agent.toml. The node is then ready to create or join a cluster.
-    #[group(skip)]
-    Setup {
-        #[command(flatten)]
-        args: SetupArgs,
-        #[command(flatten)]
-        _steps: Steps,
-    },
+    Setup(SetupArgs),
     /// Run a node in the foreground, without systemd
     ///
     /// Runs both pkgctl daemons (the agent and the keeper), and keeps all of the node's files in one directory.
@@ -257,7 +189,7 @@ pub(in crate::cli) enum Command {
     /// that split-brain would be detected.
     ///
     /// Where namespaces are denied, it runs on loopback addresses, without a floating IP, network faults or that self-test.
-    Demo(DemoOptions),
+    Demo(DemoArgs),
     /// Generate shell completions
     ///
     /// Example: `pkgctl completions bash > /etc/bash_completion.d/pkgctl`
@@ -265,4 +197,39 @@ pub(in crate::cli) enum Command {
     /// Run this node's agent (used by pkgctl-agent.service)
     Agent(AgentArgs),
     New(New),
+}
+
+impl Command {
+    /// Whether `--verbose` was given.
+    pub(super) fn is_verbose(&self) -> bool {
+        match self {
+            Self::Run(args) => args.verbose,
+            Self::Stop(args) => args.verbose,
+            Self::Halt(args) => args.verbose,
+            Self::Move(args) => args.verbose,
+            Self::Restart(args) => args.verbose,
+            Self::Drill(args) => args.verbose,
+            Self::Cluster(ClusterCommand::Join(args)) => args.verbose,
+            Self::Cluster(ClusterCommand::Remove(args)) | Self::Raft(RaftCommand::Remove(args)) => args.verbose,
+            Self::Node(NodeCommand::Stop(args)) => args.verbose,
+            Self::Node(NodeCommand::Leave(args)) => args.verbose,
+            Self::Node(NodeCommand::Drain(args)) => args.verbose,
+            _ => false,
+        }
+    }
+
+    /// The subcommand's name, if it acts only on the local machine.
+    pub(super) fn local_name(&self) -> Option<&'static str> {
+        match self {
+            Self::Agent(_) => Some("agent"),
+            Self::Serve(_) => Some("serve"),
+            Self::Witness(_) => Some("witness"),
+            Self::FirstBoot(_) => Some("first-boot"),
+            Self::Demo(_) => Some("demo"),
+            Self::Setup(_) => Some("setup"),
+            Self::Node(NodeCommand::Start) => Some("node start"),
+            Self::Node(NodeCommand::Stop(_)) => Some("node stop"),
+            _ => None,
+        }
+    }
 }

@@ -10,7 +10,6 @@ use clap_complete::{Generator, Shell, generate};
 use clap_mangen::Man;
 
 use super::completion;
-#[doc(hidden)]
 pub use super::completion::complete;
 use crate::cli::exit::Failed;
 use crate::cli::grammar::command;

@@ -1,9 +1,9 @@
 //! Installation and daemons: `completions`, and the arguments of the subcommands that `service` runs.
 
-pub(super) mod agent;
+pub mod agent;
 mod completion;
-pub(super) mod first_boot;
+pub mod first_boot;
 pub mod manual;
-pub(super) mod serve;
-pub(super) mod setup;
+pub mod serve;
+pub mod setup;
 pub mod witness;

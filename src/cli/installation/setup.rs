@@ -18,6 +18,9 @@ pub struct SetupArgs {
     /// Only create agent.toml if it is missing (for installation scripts)
     #[arg(long, hide = true)]
     pub configure_only: bool,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 fn own_address(text: &str) -> Result<SocketAddr, String> {

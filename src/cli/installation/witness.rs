@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::api::route::Route;
 use crate::api::types::{ClusterStatus, Status};
-use crate::cli::args::Args;
+use crate::cli::grammar::GlobalOptions;
 use crate::cli::print::Out;
 use crate::config::Places;
 use crate::engine::ClusterId;
@@ -63,7 +63,7 @@ struct Witnessed {
 }
 
 /// Prints the cluster of each witness node. Each element of `nodes` has the options that select one node's agent.
-pub async fn list(nodes: Vec<Args>, as_json: bool) {
+pub async fn list(nodes: Vec<GlobalOptions>, as_json: bool) {
     let out = Out::new(as_json);
     let mut all = Vec::new();
     for node in nodes {
@@ -85,7 +85,7 @@ pub async fn list(nodes: Vec<Args>, as_json: bool) {
     out.table(&["CLUSTER", "ID", "NODES", "WITNESS", "DIRECTORY"], &all.iter().map(row).collect::<Vec<_>>());
 }
 
-async fn query_node(node: &Args) -> Witnessed {
+async fn query_node(node: &GlobalOptions) -> Witnessed {
     let places = Places::under(node.root.as_deref());
     let status = match node.api_client() {
         Ok(client) => client.get::<Status>(Route::Status).await,

@@ -39,6 +39,9 @@ pub struct HistoryArgs {
     /// How far to look back
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lookback)]
     pub since: Duration,
+    /// List the changes that users have made instead
+    #[arg(long)]
+    pub changes: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -52,6 +52,9 @@ pub struct DrillArgs {
     pub force: bool,
     #[command(flatten)]
     pub typed: Typed,
+    /// Also print each step
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 const TARGET_DEFAULT: &str = "2s";

@@ -46,6 +46,7 @@ mod step;
 mod switchover;
 mod two_node;
 mod validation;
+pub(super) mod wording;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -42,8 +42,6 @@ impl FromStr for Profile {
 }
 
 impl Profile {
-    /// The profiles of release 0.2.0, the shortest lease first. The length is part of the public type.
-    pub const ALL: [Self; 4] = [Profile::Fast, Profile::Default, Profile::Vm, Profile::Wan];
     /// Every profile, the shortest lease first.
     pub(crate) const BY_LEASE: [Self; 5] = [Self::Fastest, Self::Fast, Self::Default, Self::Vm, Self::Wan];
 

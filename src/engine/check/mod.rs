@@ -9,7 +9,6 @@ mod equal_states;
 mod one_actor;
 mod tokens_rise;
 
-pub use crate::engine::compat::in_check::*;
 pub use consistent::consistent;
 pub use equal_states::equal_states;
 pub use one_actor::{ActivityPeriod, one_actor};

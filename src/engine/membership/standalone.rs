@@ -14,7 +14,6 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::clip;
-pub use crate::engine::compat::in_standalone::*;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::fence::{FenceAction, Fencing};
 use crate::engine::replication::Group;

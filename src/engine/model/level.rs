@@ -144,7 +144,7 @@ features! {
     RemoteDiagnostics = THIRD,
     /// Agents reload resources for each other.
     RemoteReload = THIRD,
-    /// Stored text uses the current wording (`compat::wording`).
+    /// Stored text uses the current wording (`apply::wording`).
     StandardWording = THIRD,
 
     /// A stop that could not be confirmed is recorded, and keeps the package off that node.

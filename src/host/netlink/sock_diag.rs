@@ -28,14 +28,6 @@ pub struct Destroyed {
     pub refused: usize,
 }
 
-/// Destroys every connected TCP and UDP socket whose local address is one of these.
-///
-/// # Errors
-/// When the kernel cannot list sockets or lacks SOCK_DESTROY (CONFIG_INET_DIAG_DESTROY).
-pub fn destroy_sockets(of: &[IpAddr]) -> Result<Destroyed, NetlinkError> {
-    destroy_scoped_sockets(&of.iter().map(|address| (*address, 0)).collect::<Vec<_>>())
-}
-
 /// An address, and the index of the interface to which its sockets are bound, or 0 for any.
 pub(crate) type Scoped = (IpAddr, u32);
 

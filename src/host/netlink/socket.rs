@@ -10,7 +10,6 @@ use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 use super::NetlinkError;
 use super::wire::{Reply, Request};
-pub use crate::host::compat::in_netlink_socket::*;
 
 /// Enough for any datagram: the kernel's dumps stay under 32 KiB.
 const RECEIVE_BYTES: usize = 64 << 10;

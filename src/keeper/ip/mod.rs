@@ -65,7 +65,6 @@ use crate::engine::HolderTime;
 use crate::engine::time::BootTime;
 use crate::host::clock;
 use crate::host::netlink::NetlinkError;
-pub use crate::keeper::compat::in_ip::*;
 use crate::keeper_protocol::Place;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};

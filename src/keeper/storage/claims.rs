@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Task;
 use crate::host::block::{self, DeviceNumber};
-pub use crate::keeper::compat::in_storage_claims::*;
 use crate::package::{PackageName, is_systems_own};
 
 /// Storage that a package holds or is acquiring on this node.

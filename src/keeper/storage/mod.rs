@@ -35,7 +35,6 @@ use claims::Others;
 use mounted::Mark;
 use serde::{Deserialize, Serialize};
 
-pub use crate::keeper::compat::in_storage::*;
 use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 use crate::resource::Storage;
 use crate::resource::reservation::ReservationKey;

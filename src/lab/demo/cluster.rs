@@ -10,7 +10,6 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::engine::Profile;
-pub use crate::lab::compat::in_demo_cluster::*;
 use crate::lab::{Lab, LabNode, LabSpec, Moment, Observer, floating_address, loopback, wait_until};
 use crate::package::On;
 

@@ -48,23 +48,10 @@ pub struct DemoArgs {
     /// Cut the owner's link with leases disabled, to verify that the observer detects split-brain
     #[arg(long, hide = true, conflicts_with_all = ["fault", "keep"])]
     pub without_leases: bool,
-}
-
-/// Show a failover on this machine, in network namespaces; needs no root and nothing installed
-#[derive(Clone, Debug, Parser)]
-pub struct DemoOptions {
-    #[command(flatten)]
-    args: DemoArgs,
     /// Fail over a replicated database under write load, and count lost writes (`lost_writes` in JSON); needs
     /// PostgreSQL 15 or later
     #[arg(long, conflicts_with_all = ["keep", "without_leases"])]
-    postgresql: bool,
-}
-
-impl From<DemoArgs> for DemoOptions {
-    fn from(args: DemoArgs) -> Self {
-        Self { args, postgresql: false }
-    }
+    pub postgresql: bool,
 }
 
 /// Profiles that make sense on one machine.
@@ -90,15 +77,7 @@ impl From<DemoProfile> for Profile {
 
 /// Runs the demo. Exits with 0 only if the cluster recovered from every fault without split-brain.
 pub fn run(args: &DemoArgs, json: bool) -> ExitCode {
-    exit_code(show(args, json))
-}
-
-/// Like [`run`], for the whole command line.
-pub fn run_with(options: &DemoOptions, json: bool) -> ExitCode {
-    exit_code(if options.postgresql { show_database(&options.args, json) } else { show(&options.args, json) })
-}
-
-fn exit_code(result: Result<bool>) -> ExitCode {
+    let result = if args.postgresql { show_database(args, json) } else { show(args, json) };
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,

@@ -12,7 +12,6 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use super::identity::Subject;
-pub use crate::net::compat::in_http::*;
 
 mod activity;
 mod client;

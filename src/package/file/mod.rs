@@ -19,7 +19,6 @@ pub mod report;
 pub mod sheet;
 pub mod suggest;
 
-pub use crate::package::compat::in_file::*;
 pub use keys::{At, Keys};
 pub use report::Diagnostics;
 pub use sheet::Sheet;

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use super::Sheet;
-pub use crate::package::compat::in_file_report::*;
 use crate::package::problem::{PROBLEMS_MAX, Problems};
 
 /// A problem whose position is still a byte span.

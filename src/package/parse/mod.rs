@@ -311,7 +311,3 @@ fn resources(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Vec<resource::
 mod properties;
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use super::compat::{filesystem, ip, lun, program};

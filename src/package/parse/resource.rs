@@ -297,9 +297,3 @@ fn misplaced_key_remedy(schema: &Schema, key: &str) -> Option<String> {
     let whose: Vec<&str> = others.map(|other| other.whose).collect();
     (!whose.is_empty()).then(|| format!("only {} accepts this key; move it there or remove it", choice(&whose)))
 }
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use crate::package::compat::{
-    FILESYSTEM_TIMEOUT_DEFAULT, IP_TIMEOUT_DEFAULT, KINDS, LATER_KINDS, LUN_TIMEOUT_DEFAULT, PROGRAM_TIMEOUT_DEFAULT,
-};

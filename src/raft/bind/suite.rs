@@ -19,7 +19,6 @@ use crate::raft::feed::Feed;
 use crate::raft::store::disk::RealDisk;
 use crate::raft::store::identity::{Identity, create};
 use crate::raft::store::load::open;
-use crate::raft::store::redb::RedbTable;
 use crate::raft::store::sled::SledTable;
 use crate::raft::store::{Table, load};
 use crate::raft::watched::Watched;
@@ -66,9 +65,10 @@ fn sled_passes_openrafts_suite_in_simulated_time() {
     simulated::<SledTable>();
 }
 
+#[cfg(feature = "store-redb")]
 #[test]
 fn redb_passes_openrafts_suite_in_simulated_time() {
-    simulated::<RedbTable>();
+    simulated::<crate::raft::store::redb::RedbTable>();
 }
 
 #[test]
@@ -76,7 +76,8 @@ fn sled_passes_openrafts_suite_with_threads() {
     threaded::<SledTable>();
 }
 
+#[cfg(feature = "store-redb")]
 #[test]
 fn redb_passes_openrafts_suite_with_threads() {
-    threaded::<RedbTable>();
+    threaded::<crate::raft::store::redb::RedbTable>();
 }

@@ -4,8 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-pub use crate::raft::compat::in_store_fault::*;
-
 /// The failure of an open store. It is permanent: after a failed fsync the disk's contents are unknown, and a retry
 /// would report success for lost data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

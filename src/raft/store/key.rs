@@ -5,7 +5,6 @@
 
 use super::Write;
 use crate::engine::codec::seal;
-pub use crate::raft::compat::in_store_key::*;
 use crate::raft::record::LogRecord;
 
 /// Largest value stored. sled keeps up to 17 values in a page and writes pages of more than 128 KiB into files that it

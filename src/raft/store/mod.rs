@@ -16,7 +16,7 @@ pub mod key;
 pub mod level;
 pub mod load;
 pub mod log;
-#[cfg(feature = "redb")]
+#[cfg(feature = "store-redb")]
 pub mod redb;
 mod sealed;
 pub mod sled;

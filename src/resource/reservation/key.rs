@@ -22,7 +22,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{ClusterId, NodeId, Token};
-pub use crate::resource::compat::in_reservation_key::*;
 
 /// The most significant byte of every pkgctl key.
 pub const TAG: u8 = 0xB7;

@@ -16,7 +16,6 @@ mod tests;
 
 use std::fmt;
 
-pub use crate::resource::compat::in_reservation::*;
 pub use comeback::{Comeback, PathOutcome, come_back};
 pub use key::ReservationKey;
 pub use leave::{GiveUp, give_up};

@@ -20,7 +20,6 @@
 
 use super::{Abort, PrFault, Reservation, ReservationKey, ReservationKind, Reservations};
 use crate::engine::Token;
-pub use crate::resource::compat::in_reservation_take::*;
 
 /// An acquisition fails after this many retries caused by concurrent changes.
 pub const ROUNDS_MAX: u32 = 16;

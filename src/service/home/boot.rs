@@ -11,17 +11,18 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::enter::{BootstrapOptions, answers, enter, node_args};
+use super::enter::{BootstrapOptions, answers, enter, node_options};
 use super::serve::{MESSAGE_PREFIX, can_listen, print_message};
 use super::server::{Started, detach, end, serving_pid};
 use super::settings::Bootstrap;
 use super::supervise::leave;
 use super::{Home, Node, node_list};
 use crate::cli::administration::two_node::warn_if_alone;
-use crate::cli::args::{Args, FirstBoot, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::installation::first_boot::FirstBoot;
 use crate::cli::print::Out;
-use crate::cli::{report, until_it_votes};
+use crate::cli::{block_on, until_it_votes};
 use crate::config::Places;
 use crate::net::introduction::SharedSecret;
 use crate::package::NodeName;
@@ -38,12 +39,12 @@ const SHOW_MAX_BYTES: u64 = 64 << 10;
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 
 /// `pkgctl first-boot`.
-pub fn first_boot(args: &Args, verb: &FirstBoot) -> ExitCode {
-    run_command(args, async { boot(args, &verb.dir).await })
+pub fn first_boot(args: &GlobalOptions, verb: &FirstBoot) -> ExitCode {
+    block_on(args, async { boot(args, &verb.dir).await })
 }
 
 /// `pkgctl node start`.
-pub fn start(args: &Args) -> ExitCode {
+pub fn start(args: &GlobalOptions) -> ExitCode {
     set_running(args, true, async {
         let home = find_supervisor(args)?;
         let home = match home {
@@ -62,7 +63,7 @@ pub fn start(args: &Args) -> ExitCode {
 }
 
 /// `pkgctl node stop`.
-pub fn stop(args: &Args) -> ExitCode {
+pub fn stop(args: &GlobalOptions) -> ExitCode {
     set_running(args, false, async {
         let home = match find_supervisor(args)? {
             Supervisor::Systemd => {
@@ -70,14 +71,14 @@ pub fn stop(args: &Args) -> ExitCode {
                 let home = Home::of_system();
                 if UnixStream::connect(home.places.api_socket()).is_ok() {
                     warn_if_alone(args).await;
-                    leave(&home, "", std::future::pending()).await;
+                    leave(&home, args.verbose, "", std::future::pending()).await;
                 }
                 return systemctl("stop");
             }
             Supervisor::Directory(home) => home,
         };
         if let Some(pid) = serving_pid(&home)? {
-            warn_if_alone(&node_args(&home, VerbArgs::List)).await;
+            warn_if_alone(&node_options(&home)).await;
             print_message(&format!("moving packages to other nodes, then stopping this node (process {pid})"));
         }
         if end(&home, STOP_WITHIN).await? {
@@ -90,8 +91,8 @@ pub fn stop(args: &Args) -> ExitCode {
 }
 
 /// Starts or stops the node, and prints in JSON whether it was in the other state before.
-fn set_running(args: &Args, running: bool, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
-    run_command(args, async {
+fn set_running(args: &GlobalOptions, running: bool, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+    block_on(args, async {
         let was_running = match find_supervisor(args)? {
             Supervisor::Systemd => UnixStream::connect(Places::under(None).api_socket()).is_ok(),
             Supervisor::Directory(home) => serving_pid(&home)?.is_some(),
@@ -102,19 +103,13 @@ fn set_running(args: &Args, running: bool, work: impl Future<Output = Result<(),
     })
 }
 
-fn run_command(args: &Args, work: impl Future<Output = Result<(), Failed>>) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let ended = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}"))).and_then(|rt| rt.block_on(work));
-    ended.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
-}
-
 /// How the node is run.
 enum Supervisor {
     Systemd,
     Directory(Home),
 }
 
-fn find_supervisor(args: &Args) -> Result<Supervisor, Failed> {
+fn find_supervisor(args: &GlobalOptions) -> Result<Supervisor, Failed> {
     if args.root.is_none() && has_units() {
         return Ok(Supervisor::Systemd);
     }
@@ -133,7 +128,7 @@ fn systemctl(verb: &str) -> Result<(), Failed> {
     if ended.success() { Ok(()) } else { Err(bad(ended.to_string())) }
 }
 
-async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
+async fn boot(args: &GlobalOptions, dir: &Path) -> Result<(), Failed> {
     let node_list = node_list::read(dir)?;
     let host = nix::unistd::gethostname().map_err(|e| Failed::outcome(format!("cannot read the host name: {e}")))?;
     let (name, listen) = node_list::own(&node_list.nodes, &host.to_string_lossy())?;
@@ -185,7 +180,7 @@ async fn boot(args: &Args, dir: &Path) -> Result<(), Failed> {
                     "{name} is still not in a cluster after {BOOT_WITHIN:?}: run first-boot here again once {when}"
                 )))
             })?;
-            until_it_votes(&node_args(&home, VerbArgs::Status(StatusArgs { package: None }))).await?;
+            until_it_votes(&node_options(&home)).await?;
         }
         Supervisor::Directory(home) => {
             let child = match serving_pid(&home)? {
@@ -272,7 +267,7 @@ async fn resume(home: &Home) -> Result<(), Failed> {
 async fn wait_until_voter(home: &Home, started: Option<Started>) -> Result<(), Failed> {
     let votes = async {
         answers(home).await?;
-        until_it_votes(&node_args(home, VerbArgs::Status(StatusArgs { package: None }))).await
+        until_it_votes(&node_options(home)).await
     };
     wait_with_progress(started, votes).await
 }

@@ -8,9 +8,11 @@ use tokio::time::{sleep, timeout};
 use super::Home;
 use super::settings::Bootstrap;
 use crate::api::types::{MEMBER_UNREACHABLE, NOT_JOINED, TOKEN_REFUSED};
+use crate::cli::administration::cluster::{ClusterInit, ClusterJoin};
 use crate::cli::administration::introduction::{There, there, token_from};
-use crate::cli::args::{Args, ClusterArgs, ClusterInit, ClusterJoin, ProfileArg, StatusArgs, VerbArgs};
 use crate::cli::exit::Failed;
+use crate::cli::grammar::{ClusterCommand, Command, GlobalOptions};
+use crate::cli::profile::ProfileArg;
 use crate::cli::{perform, until_it_answers};
 use crate::net::token::{BadToken, JoinToken, TOKEN_PREFIX};
 use crate::package::ClusterName;
@@ -58,7 +60,7 @@ pub(super) async fn enter(home: &Home, options: &BootstrapOptions) -> Result<(),
                     // The output may go to a log file, so it must not contain a token. Other nodes join with the shared
                     // secret.
                     let init = ClusterInit { name: ClusterName::default(), profile: options.profile, no_token: true };
-                    perform(&args(home, ClusterArgs::Init(init))).await
+                    perform(&node_options(home), &Command::Cluster(ClusterCommand::Init(init))).await
                 }
                 Discovery::Known(tokens) => join_any(home, &options.unless, options, tokens).await,
                 Discovery::AlreadyMember => Ok(()),
@@ -229,12 +231,18 @@ impl TokenCache {
 }
 
 async fn join(home: &Home, token: String, witness: bool) -> Result<(), Failed> {
-    perform(&joining(home, token, witness)).await
+    perform(&node_options(home), &joining(token, witness)).await
 }
 
-/// The CLI arguments for `cluster join` on this node.
-pub(super) fn joining(home: &Home, token: String, witness: bool) -> Args {
-    args(home, ClusterArgs::Join(ClusterJoin { token, rest: Vec::new(), witness, no_wait: false }))
+/// The subcommand `cluster join`.
+pub(super) fn joining(token: String, witness: bool) -> Command {
+    Command::Cluster(ClusterCommand::Join(ClusterJoin {
+        token,
+        rest: Vec::new(),
+        witness,
+        no_wait: false,
+        verbose: false,
+    }))
 }
 
 /// Whether a `--join` value is a token rather than a member's address.
@@ -250,15 +258,9 @@ async fn token_of(home: &Home, other: &str) -> Result<JoinToken, Failed> {
     token_from(&home.places, other).await
 }
 
-/// The CLI arguments for a `cluster` subcommand on this node.
-fn args(home: &Home, verb: ClusterArgs) -> Args {
-    node_args(home, VerbArgs::Cluster(verb))
-}
-
-/// The CLI arguments for running a subcommand against this node's socket.
-pub(super) fn node_args(home: &Home, verb: VerbArgs) -> Args {
-    let socket = Some(home.places.api_socket());
-    Args { socket, endpoint: Vec::new(), client: None, root: Some(home.dir.clone()), json: false, verb }
+/// The options that select this node's agent.
+pub(super) fn node_options(home: &Home) -> GlobalOptions {
+    GlobalOptions { socket: Some(home.places.api_socket()), root: Some(home.dir.clone()), ..GlobalOptions::default() }
 }
 
 async fn wait_for_agent(home: &Home) -> Result<(), Failed> {
@@ -268,12 +270,7 @@ async fn wait_for_agent(home: &Home) -> Result<(), Failed> {
 
 /// Waits until the node's agent responds.
 pub(super) async fn answers(home: &Home) -> Result<(), Failed> {
-    until_it_answers(&status_args(home)).await
-}
-
-/// The CLI arguments for `status` on this node.
-pub(super) fn status_args(home: &Home) -> Args {
-    node_args(home, VerbArgs::Status(StatusArgs { package: None }))
+    until_it_answers(&node_options(home)).await
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use std::path::Path;
 use itertools::Itertools;
 
 use crate::bounded;
-use crate::cli::args::ProfileArg;
 use crate::cli::exit::Failed;
+use crate::cli::profile::ProfileArg;
 use crate::config::{FILE_LIMIT, PORT_DEFAULT, SNAPSHOT_PERIOD};
 use crate::net::only_here::{OnlyHere, is_own, reachable};
 use crate::package::NodeName;

@@ -10,8 +10,9 @@ use super::server::{DirectoryLock, take};
 use super::settings::{Bootstrap, Terminal, resolve};
 use super::supervise::{Log, signals, supervise};
 use super::{Home, Node};
-use crate::cli::args::{Args, Serve};
 use crate::cli::exit::Failed;
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::installation::serve::Serve;
 use crate::cli::report;
 use crate::net::only_here::is_own;
 use crate::net::only_here::reachable;
@@ -26,7 +27,7 @@ pub(super) fn print_message(text: &str) {
 }
 
 /// Runs `pkgctl serve` until it is stopped. Prints any error and returns the exit code.
-pub fn run(args: &Args, verb: &Serve) -> ExitCode {
+pub fn run(args: &GlobalOptions, verb: &Serve) -> ExitCode {
     let ended = prepare(args, verb).and_then(|(home, serving, options)| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
@@ -40,7 +41,7 @@ pub fn run(args: &Args, verb: &Serve) -> ExitCode {
     }
 }
 
-fn prepare(args: &Args, verb: &Serve) -> Result<(Home, DirectoryLock, BootstrapOptions), Failed> {
+fn prepare(args: &GlobalOptions, verb: &Serve) -> Result<(Home, DirectoryLock, BootstrapOptions), Failed> {
     if verb.detached {
         // Detach, so that signals from the terminal do not reach this process.
         setsid().map_err(|e| Failed::outcome(format!("cannot detach from the terminal: {e}")))?;

@@ -5,8 +5,8 @@ use std::io::{BufRead, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::{Home, Node};
-use crate::cli::args::{Like, Serve};
 use crate::cli::exit::Failed;
+use crate::cli::installation::serve::{Like, Serve};
 use crate::config::{Config, PORT_DEFAULT};
 use crate::net::only_here::{is_own, reachable};
 use crate::package::NodeName;

@@ -13,10 +13,11 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Home;
-use super::enter::{BootstrapOptions, enter, node_args};
+use super::enter::{BootstrapOptions, enter, node_options};
 use super::serve::print_message;
-use crate::cli::args::{self, Leave, VerbArgs};
+use crate::cli::administration::node::Leave;
 use crate::cli::exit::Failed;
+use crate::cli::grammar::{self, GlobalOptions, NodeCommand};
 use crate::cli::perform;
 use crate::daemon::{EXIT_DISK_FAILED, EXIT_UNUSABLE};
 use crate::host::{keeper_link, own_files};
@@ -115,6 +116,7 @@ pub(super) async fn supervise(
     if matches!(reason, StopReason::Requested) && !witness {
         leave(
             home,
+            false,
             " (press Ctrl-C or send SIGTERM again to stop without waiting)",
             wait_for_stop(&mut stop_requests, 2),
         )
@@ -154,14 +156,16 @@ fn start(home: &Home, witness: bool, log: Log) -> Result<Child, Failed> {
 }
 
 /// Moves the packages to other nodes. Stops waiting if `impatient` completes.
-pub(super) async fn leave(home: &Home, hint: &str, impatient: impl Future<Output = ()>) {
+pub(super) async fn leave(home: &Home, verbose: bool, hint: &str, impatient: impl Future<Output = ()>) {
     if !home.places.state_dir().join(super::CERTIFICATE).exists() {
         return;
     }
     print_message(&format!("stopping: moving packages to other nodes first{hint}"));
-    let leave = node_args(home, VerbArgs::Node(args::NodeArgs::Leave(Leave { when_stopping: false, ends: true })));
+    let options = GlobalOptions { verbose, ..node_options(home) };
+    let leave =
+        grammar::Command::Node(NodeCommand::Leave(Leave { when_stopping: false, ends: true, force: false, verbose }));
     tokio::select! {
-        left = timeout(LEAVE_WITHIN, perform(&leave)) => match left {
+        left = timeout(LEAVE_WITHIN, perform(&options, &leave)) => match left {
             Ok(Ok(())) => {}
             Ok(Err(failed)) => print_message(&failed.message),
             Err(_) => print_message("packages did not move in time; stopping them on this node"),

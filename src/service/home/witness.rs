@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::enter::{BootstrapOptions, answers, joining, status_args};
+use super::enter::{BootstrapOptions, answers, joining, node_options};
 use super::port_holder::PortHolder;
 use super::serve::{check_own_address, print_message};
 use super::server::take;
@@ -25,10 +25,12 @@ use super::settings::{self, Bootstrap, Terminal};
 use super::supervise::{DISK_FAILED, Log, StopRequests, signals, supervise, wait_for_stop};
 use super::{CERTIFICATE, Home, Node};
 use crate::api::types::Joined;
-use crate::cli::args::{Args, ProfileArg, Serve};
 use crate::cli::exit::Failed;
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::installation::serve::Serve;
 use crate::cli::installation::witness::{self as verb, WitnessArgs};
 use crate::cli::print::Out;
+use crate::cli::profile::ProfileArg;
 use crate::cli::report;
 use crate::config::REMOVAL_FILE;
 use crate::engine::backoff::Backoff;
@@ -50,7 +52,7 @@ const REMOVAL_NOTICED_WITHIN: Duration = Duration::from_secs(5);
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs `pkgctl witness`, which serves, joins or lists clusters. Prints any error and returns the exit code.
-pub fn witness(args: &Args, verb: &WitnessArgs) -> ExitCode {
+pub fn witness(args: &GlobalOptions, verb: &WitnessArgs) -> ExitCode {
     let done = open(args, verb).and_then(|home| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|e| Failed::outcome(format!("cannot start: {e}")))?;
@@ -60,7 +62,7 @@ pub fn witness(args: &Args, verb: &WitnessArgs) -> ExitCode {
     done.map_or_else(|failed| report(args, &failed), |()| ExitCode::SUCCESS)
 }
 
-fn open(args: &Args, verb: &WitnessArgs) -> Result<Home, Failed> {
+fn open(args: &GlobalOptions, verb: &WitnessArgs) -> Result<Home, Failed> {
     let dir = verb.dir.as_deref().or(args.root.as_deref()).unwrap_or(Path::new("."));
     if verb.list && !dir.is_dir() {
         return Err(Failed::usage(format!("there is no directory {}", dir.display())));
@@ -94,9 +96,9 @@ fn check_owner(dir: &Path) -> Result<(), Failed> {
     )))
 }
 
-async fn perform(args: &Args, verb: &WitnessArgs, home: &Home) -> Result<(), Failed> {
+async fn perform(args: &GlobalOptions, verb: &WitnessArgs, home: &Home) -> Result<(), Failed> {
     if verb.list {
-        verb::list(directories(home).iter().map(|dir| status_args(&Home::at(dir))).collect(), args.json).await;
+        verb::list(directories(home).iter().map(|dir| node_options(&Home::at(dir))).collect(), args.json).await;
         return Ok(());
     }
     let tokens = verb.join.iter().map(|token| token.parse().map_err(|bad: BadToken| Failed::usage(bad.to_string())));
@@ -332,8 +334,8 @@ impl Joining<'_> {
         cluster.write(&self.node)?;
         let joined = match timeout(STARTS_WITHIN, answers(&cluster)).await {
             Ok(Ok(())) => {
-                let verb = Args { json: self.as_json, ..joining(&cluster, token.to_string(), true) };
-                crate::cli::perform(&verb).await
+                let options = GlobalOptions { json: self.as_json, ..node_options(&cluster) };
+                crate::cli::perform(&options, &joining(token.to_string(), true)).await
             }
             Ok(Err(failed)) => Err(failed),
             Err(_) => Err(Failed::outcome(format!(

@@ -28,9 +28,9 @@ use serde::Serialize;
 use self::firewall::Firewall;
 use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::bounded;
-use crate::cli::args::{Args, SetupArgs};
 use crate::cli::exit::Failed;
-use crate::cli::print::is_verbose;
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::installation::setup::SetupArgs;
 use crate::cli::report;
 use crate::config::{Config, FILE_LIMIT, PORT_DEFAULT, Places};
 
@@ -72,7 +72,7 @@ struct Done {
 }
 
 /// Runs `pkgctl setup`, printing each step.
-pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
+pub fn run(args: &GlobalOptions, verb: &SetupArgs) -> ExitCode {
     let was_running = UnixStream::connect(Places::under(None).api_socket()).is_ok();
     match set_up(args, verb) {
         Ok(mut done) if args.json => {
@@ -85,7 +85,7 @@ pub fn run(args: &Args, verb: &SetupArgs) -> ExitCode {
     }
 }
 
-fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
+fn set_up(args: &GlobalOptions, verb: &SetupArgs) -> Result<Done, Failed> {
     if args.root.is_some() {
         return Err(Failed::usage(
             "setup cannot be used with --root; to run a node from a directory, use `pkgctl serve DIR`; nothing was changed".into(),
@@ -118,7 +118,7 @@ fn set_up(args: &Args, verb: &SetupArgs) -> Result<Done, Failed> {
         }
     };
     let detail = |text: &str| {
-        if is_verbose() {
+        if verb.verbose {
             progress(text);
         }
     };

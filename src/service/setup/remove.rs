@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::start::systemctl;
 use super::{Done, PROGRAM, UNIT_FILES, UNITS, is_packaged, manual, needrestart, print_line, shared, shell_help};
-use crate::cli::args::Args;
 use crate::cli::exit::Failed;
+use crate::cli::grammar::GlobalOptions;
 use crate::config::Places;
 use crate::daemon::removal::Record;
 use crate::host::units::bond;
@@ -16,7 +16,7 @@ use crate::host::units::bond;
 const KEPT_DIRECTORIES: &str = "/etc/pkgctl /var/lib/pkgctl /var/log/pkgctl";
 
 /// Stops the node and removes the binary, units and templates. Refuses while the node is a member.
-pub(super) fn remove(args: &Args) -> Result<Done, Failed> {
+pub(super) fn remove(args: &GlobalOptions) -> Result<Done, Failed> {
     let (first, _) = UNIT_FILES[0];
     if is_packaged() {
         let what = "pkgctl was installed by the package manager: use `apt remove pkgctl` or `dnf remove pkgctl`; nothing \

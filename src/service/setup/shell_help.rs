@@ -10,7 +10,7 @@ use clap_complete::Shell;
 
 use super::write;
 use crate::cli::exit::Failed;
-use crate::cli::manual::{completion_script, man_pages};
+use crate::cli::installation::manual::{completion_script, man_pages};
 
 const MAN_PAGES: &str = "usr/share/man/man1";
 const BASH: &str = "usr/share/bash-completion/completions/pkgctl";

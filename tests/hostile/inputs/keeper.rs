@@ -10,7 +10,7 @@ use pkgctl::engine::{
 };
 use pkgctl::keeper::core::{Core, Effect, Enforcement, Input, Now, Settings};
 use pkgctl::keeper::leash::wire::{ExecRequest, FromInit, FromLeash, deadline, deadline_bytes};
-use pkgctl::keeper::protocol::{Configuration, Exit, FRAME_MAX_BYTES, FromKeeper, Op, Place, ToKeeper, VERSION};
+use pkgctl::keeper_protocol::{Configuration, Exit, FRAME_MAX_BYTES, FromKeeper, Op, Place, ToKeeper, VERSION};
 use pkgctl::package::{IpResource, Millis, PackageName, ResourceName};
 use serde::de::DeserializeOwned;
 

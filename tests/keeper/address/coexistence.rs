@@ -8,7 +8,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use pkgctl::host::netlink::route::{Route, host_prefix};
 use pkgctl::host::netlink::subnet::{Subnet, SubnetRoute};
-use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome};
+use pkgctl::keeper_protocol::{FromKeeper, Op, OperationOutcome};
 
 use super::{ask, has, on_device, start, stop};
 use crate::bench::{Agent, Bench, Keeper, MEDIUM_TTL};

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use pkgctl::host::tap::Mac;
-use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome, Place};
+use pkgctl::keeper_protocol::{FromKeeper, Op, OperationOutcome, Place};
 
 use super::{ask, has, on_device, start};
 use crate::bench::{Bench, MEDIUM_TTL};

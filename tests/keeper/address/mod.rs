@@ -16,7 +16,7 @@ use crate::processes::{await_end, children, eventually, freeze, open, thaw};
 use crate::scene::{DEVICE, Scene, scene};
 use pkgctl::engine::HolderTime;
 use pkgctl::host::netlink::route::Route;
-use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome, Place};
+use pkgctl::keeper_protocol::{FromKeeper, Op, OperationOutcome, Place};
 use pkgctl::package::IpResource;
 
 const VIP: &str = "10.0.0.100";

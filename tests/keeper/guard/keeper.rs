@@ -18,7 +18,7 @@ use nix::unistd::Pid;
 use pkgctl::engine::profile::lease_length;
 use pkgctl::engine::{HolderTime, SessionId, Token};
 use pkgctl::keeper::ip::{AddressAction, Clock, IpEvent, IpWorker, Lease, Order, Setup};
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 use pkgctl::package::{IpResource, Millis, PackageName, ResourceName};
 
 use crate::ask::now;

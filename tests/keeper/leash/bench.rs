@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use pkgctl::engine::BootTime;
 use pkgctl::host::clock::boot_now;
 use pkgctl::keeper::leash::{End, Leash, LeashError, LeashEvent, OpId};
-use pkgctl::keeper::protocol::Exit;
+use pkgctl::keeper_protocol::Exit;
 use pkgctl::lab::wait_until;
 use pkgctl::resource::ProgramSpec;
 use test_support::paced;

@@ -17,7 +17,7 @@ use old_kernel::Kernel;
 use pkgctl::host::clock::boot_now;
 use pkgctl::host::users::lookup;
 use pkgctl::keeper::leash::{End, ExecStep, LeashError, LeashEvent};
-use pkgctl::keeper::protocol::Exit;
+use pkgctl::keeper_protocol::Exit;
 use stand_in::StandIn;
 
 /// A deadline that no test reaches.

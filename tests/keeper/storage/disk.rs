@@ -7,7 +7,7 @@ use std::process::Command;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use pkgctl::host::{block, mounts};
-use pkgctl::keeper::protocol::Storage;
+use pkgctl::keeper_protocol::Storage;
 use pkgctl::package::{FilesystemResource, LunResource};
 
 const BYTES: u64 = 32 << 20;

@@ -7,7 +7,7 @@ use std::process::Command;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use pkgctl::host::clock::boot_now;
 use pkgctl::host::mounts;
-use pkgctl::keeper::protocol::{FromKeeper, OperationOutcome, Storage};
+use pkgctl::keeper_protocol::{FromKeeper, OperationOutcome, Storage};
 use pkgctl::package::FilesystemResource;
 
 use super::disk::{Disk, Root, run};

@@ -18,7 +18,7 @@ use disk::{Disk, Root, run};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use pkgctl::engine::Token;
-use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome, Place, Running, RunningKind, Storage};
+use pkgctl::keeper_protocol::{FromKeeper, Op, OperationOutcome, Place, Running, RunningKind, Storage};
 use pkgctl::package::{Millis, PackageName};
 
 const WITHIN: Millis = Millis(20_000);

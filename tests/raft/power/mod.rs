@@ -23,6 +23,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use pkgctl::raft::store::Table;
+#[cfg(feature = "store-redb")]
 use pkgctl::raft::store::redb::RedbTable;
 use pkgctl::raft::store::sled::{SEGMENT_BYTES, SledTable};
 use promises::Promises;
@@ -46,6 +47,7 @@ fn child() {
     let rounds = std::env::var("RAFT_POWER_ROUNDS").unwrap().parse().unwrap();
     match std::env::var("RAFT_POWER_ENGINE").unwrap().as_str() {
         "sled" => writer::run::<SledTable>(Path::new(&dir), rounds),
+        #[cfg(feature = "store-redb")]
         "redb" => writer::run::<RedbTable>(Path::new(&dir), rounds),
         other => panic!("{other}"),
     }
@@ -76,7 +78,7 @@ fn sled_keeps_what_it_acknowledged_when_killed() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
+#[cfg(feature = "store-redb")]
 fn redb_keeps_what_it_acknowledged_when_killed() {
     survives_kills::<RedbTable>();
 }
@@ -87,7 +89,7 @@ fn sled_keeps_what_it_acknowledged_when_the_system_crashes() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
+#[cfg(feature = "store-redb")]
 fn redb_keeps_what_it_acknowledged_when_the_system_crashes() {
     os_crash::survives_crashes::<RedbTable>();
 }
@@ -102,7 +104,7 @@ fn sled_keeps_what_it_acknowledged_when_power_is_lost() {
 }
 
 #[test]
-#[cfg_attr(not(feature = "store-redb"), ignore = "not the selected engine; .ci/full runs it")]
+#[cfg(feature = "store-redb")]
 fn redb_keeps_what_it_acknowledged_when_power_is_lost() {
     drop(replay::survives_power_loss::<RedbTable>());
 }

@@ -133,6 +133,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "cli",
         ],
     ),
+    ("entry", &["host", "keeper", "replica", "lab", "cli", "service"]),
 ];
 
 #[test]
@@ -259,7 +260,7 @@ fn knows_no_kind(source: &Source) -> Violations {
 
 /// A comparison with a level does not say what it guards.
 fn names_features(source: &Source) -> Violations {
-    if source.path == "engine/model/level.rs" || source.path.contains("compat") {
+    if source.path == "engine/model/level.rs" || source.path == "engine/apply/wording.rs" {
         return vec![];
     }
     let levels = ["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH", "EIGHTH"]

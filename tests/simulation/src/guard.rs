@@ -9,7 +9,7 @@ use futures::channel::oneshot;
 use pkgctl::engine::HolderTime;
 use pkgctl::keeper::core::{AddressEvent, Input};
 use pkgctl::keeper::guard::{Next, Pace, Permitting, Renewal, Renewed, Slice, kernel_timeout};
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 use pkgctl::package::Millis;
 
 use openraft::AsyncRuntime;

@@ -10,8 +10,8 @@ use openraft::AsyncRuntime;
 use pkgctl::engine::{HolderTime, Nonce, Token};
 use pkgctl::keeper::core::{Core, Effect, Enforcement, Input, Settings};
 use pkgctl::keeper::leash::leash_margin;
-use pkgctl::keeper::link::KeeperEvent;
-use pkgctl::keeper::protocol::{FromKeeper, Op, OperationOutcome, Place, ToKeeper};
+use pkgctl::keeper_protocol::link::KeeperEvent;
+use pkgctl::keeper_protocol::{FromKeeper, Op, OperationOutcome, Place, ToKeeper};
 use pkgctl::package::PackageName;
 
 use crate::guard::Guard;

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, async_runtime::Select2};
-use pkgctl::keeper::link::{KeeperEvent, KeeperLink};
-use pkgctl::keeper::protocol::{ToKeeper, VERSION};
+use pkgctl::keeper_protocol::link::{KeeperEvent, KeeperLink};
+use pkgctl::keeper_protocol::{ToKeeper, VERSION};
 
 use crate::keeper::{Inbox, Keeper};
 use crate::machine::Machine;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-pub use crate::cli::compat::in_kv_verbs::*;
 use crate::engine::kv::{Compare, Key};
 use crate::engine::{LogIndex, Token};
 use crate::package::PackageName;
@@ -282,12 +281,12 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::cli::args::{Args, VerbArgs};
+    use crate::cli::grammar::{Command, CommandLine};
 
     fn parsed(words: &[&str]) -> Kv {
         let words = ["pkgctl", "kv"].iter().chain(words);
-        match Args::try_parse_from(words).unwrap_or_else(|e| panic!("{e}")).verb {
-            VerbArgs::Kv(kv) => kv,
+        match CommandLine::try_parse_from(words).unwrap_or_else(|e| panic!("{e}")).command {
+            Command::Kv(kv) => kv,
             other => panic!("{other:?}"),
         }
     }
@@ -302,7 +301,7 @@ mod tests {
         }
         assert_matches!(parsed(&["if", "key", "=", "x", "unset"]), Kv::If(If { act: ConditionalChange::Unset, .. }));
         for words in [["if", "key", "~", "x", "set", "y"].as_slice(), &["if", "key", "=", "x", "set"]] {
-            assert!(Args::try_parse_from(["pkgctl", "kv"].iter().chain(words)).is_err(), "{words:?}");
+            assert!(CommandLine::try_parse_from(["pkgctl", "kv"].iter().chain(words)).is_err(), "{words:?}");
         }
     }
 

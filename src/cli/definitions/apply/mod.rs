@@ -106,7 +106,7 @@ fn refuse_restarts(plan: &Plan) -> Result<(), Failed> {
 
 async fn execute(client: &Client, out: &Out, step: &Step, verb: &Apply) -> Result<(), Failed> {
     match &step.file {
-        Some(file) => init::init_with(client, out, &update(&step.name, file, verb.restart), verb.force).await,
+        Some(file) => init::init(client, out, &update(&step.name, file, verb.restart, verb.force)).await,
         None => init::delete(client, out, &Delete { package: step.name.clone() }).await,
     }
 }

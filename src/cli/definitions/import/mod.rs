@@ -41,15 +41,13 @@ pub struct ImportArgs {
     /// The directory for the package files
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub to: PathBuf,
+    /// Also list the settings without effect
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 /// Converts the input files, writes the results, and reports the settings that could not be converted exactly.
 pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
-    import_with(out, verb, false)
-}
-
-/// With `verbose`, the report also lists the settings without effect.
-pub(in crate::cli) fn import_with(out: &Out, verb: &ImportArgs, verbose: bool) -> Result<(), Failed> {
     let mut sources = Vec::new();
     for path in &verb.files {
         let name = path.display().to_string();
@@ -60,7 +58,7 @@ pub(in crate::cli) fn import_with(out: &Out, verb: &ImportArgs, verbose: bool) -
     let options = ImportOptions { nodes: verb.nodes.clone(), device: verb.device.clone() };
     let imported = convert(&sources, &options).map_err(|error| Failed::usage(error.to_string()))?;
     let files = write(&verb.to, &imported)?;
-    for line in [report::notes(&imported, verbose), report::next_steps(&imported, &verb.to, &files)].concat() {
+    for line in [report::notes(&imported, verb.verbose), report::next_steps(&imported, &verb.to, &files)].concat() {
         out.say(&line);
     }
     let found = serde_json::json!({

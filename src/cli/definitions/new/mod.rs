@@ -39,7 +39,7 @@ Examples:
 #[derive(Debug, Parser)]
 #[command(name = "new", after_help = EXAMPLES)]
 #[command(group(ArgGroup::new("content").required(true).multiple(true).args(["ip", "unit", "template", "command"])))]
-pub(in crate::cli) struct New {
+pub struct New {
     /// The name of the package
     package: PackageName,
     /// A floating address; may be repeated. With --template, the given addresses replace all example addresses

@@ -40,11 +40,6 @@ pub struct Logs {
     /// Start about this many bytes before the end of the log
     #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
     pub tail: u64,
-}
-
-/// The options of `pkgctl logs` that [`Logs`] cannot hold.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct LogsOptions {
     /// Print the last LINES lines
     #[arg(short = 'n', long, value_name = "LINES", conflicts_with = "tail")]
     lines: Option<usize>,
@@ -60,7 +55,7 @@ pub(in crate::cli) struct LogsOptions {
     timestamps: bool,
 }
 
-impl LogsOptions {
+impl Logs {
     fn selection(&self) -> Selection {
         let needs_times = self.all_nodes || self.timestamps;
         Selection { lines: self.lines, since: self.since.map(|since| since.time), needs_times }
@@ -68,27 +63,27 @@ impl LogsOptions {
 }
 
 /// Prints the selected part of the log and, with `-f`, follows it.
-pub(in crate::cli) async fn logs(client: &Client, out: &Out, verb: &Logs, options: &LogsOptions) -> Result<(), Failed> {
-    match print_log(client, out, verb, options).await {
+pub(in crate::cli) async fn logs(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
+    match print_log(client, out, verb).await {
         Err(failed) if failed.is_any_of(&[READER_GONE]) => Ok(()),
         result => result,
     }
 }
 
-async fn print_log(client: &Client, out: &Out, verb: &Logs, options: &LogsOptions) -> Result<(), Failed> {
-    if let Some(Since { time, assumes_utc: true }) = options.since {
+async fn print_log(client: &Client, out: &Out, verb: &Logs) -> Result<(), Failed> {
+    if let Some(Since { time, assumes_utc: true }) = verb.since {
         note(&format!("showing the lines since {} (UTC)", format_timestamp(time)));
     }
-    let mut printer = Printer::new(Format { json: out.is_json(), timestamps: options.timestamps });
-    if options.all_nodes {
-        return print_all_nodes(client, &mut printer, &verb.package, options.selection()).await;
+    let mut printer = Printer::new(Format { json: out.is_json(), timestamps: verb.timestamps });
+    if verb.all_nodes {
+        return print_all_nodes(client, &mut printer, &verb.package, verb.selection()).await;
     }
     let node = choose_node(client, verb).await?;
     // Offsets are valid only on one node, but any member can read the log of a node that is named.
     let client = if node.is_some() { client.clone() } else { client.settled() };
     let source = Source { client: &client, package: &verb.package, node: node.as_ref() };
-    let (position, gaps) = if options.lines.is_some() || options.since.is_some() {
-        print_selection(&source, &mut printer, options.selection(), verb.follow).await?
+    let (position, gaps) = if verb.lines.is_some() || verb.since.is_some() {
+        print_selection(&source, &mut printer, verb.selection(), verb.follow).await?
     } else {
         (print_tail(&source, &mut printer, verb).await?, Vec::new())
     };

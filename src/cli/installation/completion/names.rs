@@ -9,7 +9,8 @@ use serde::Deserialize;
 
 use crate::api::route::Route;
 use crate::cli::client::Client;
-use crate::cli::reach::{Selection, endpoint};
+use crate::cli::grammar::GlobalOptions;
+use crate::cli::reach::endpoint;
 
 /// Leaves time to start and to print within half a second.
 const TIMEOUT: Duration = Duration::from_millis(400);
@@ -62,9 +63,8 @@ fn select_client(words: &[String]) -> Option<Client> {
     let socket = path_option(words, "--socket");
     let client = path_option(words, "--client");
     let root = path_option(words, "--root");
-    let selection =
-        Selection { endpoint: &endpoints, socket: socket.as_deref(), client: client.as_deref(), root: root.as_deref() };
-    Some(Client::select(&selection, false).ok()?.quiet())
+    let options = GlobalOptions { endpoint: endpoints, socket, client, root, ..GlobalOptions::default() };
+    Some(options.api_client().ok()?.quiet())
 }
 
 /// The values of an option. clap cannot supply them, because it stops at the first error in the unfinished line.

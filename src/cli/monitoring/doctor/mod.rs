@@ -28,7 +28,7 @@ use self::survey::Survey;
 use crate::api::types::health::{Finding, FindingKind, has_kind};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::cli::print::{Out, count, is_verbose};
+use crate::cli::print::{Out, count};
 use crate::cli::virtual_machine;
 
 /// `pkgctl doctor`.
@@ -37,6 +37,9 @@ pub struct Doctor {
     /// Also write the findings, status, history and logs to this new file, with known secrets removed
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
+    /// Print the advice for every package
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 pub(in crate::cli) async fn doctor(client: &Client, out: &Out, verb: &Doctor) -> Result<(), Failed> {
@@ -63,7 +66,7 @@ pub(in crate::cli) async fn doctor(client: &Client, out: &Out, verb: &Doctor) ->
     let is_complete = !has_kind(&findings, FindingKind::NotChecked);
     let mut findings: Vec<Line> = findings.iter().map(Line::of).collect();
     findings.sort_by_key(|finding| finding.severity);
-    let text = if is_verbose() { findings.iter().map(Line::text).collect() } else { brief::text(&findings) };
+    let text = if verb.verbose { findings.iter().map(Line::text).collect() } else { brief::text(&findings) };
     for finding in text {
         out.say(&finding);
     }

@@ -130,7 +130,6 @@ impl Holder {
 
     /// Names this keeper's own voter, whose ack is then the only one that counts in a lease set of two (P1). This is
     /// safe at any time, because an expiry needs both members of such a set, and a takeover keeps this one (P7).
-    #[doc(hidden)]
     pub fn set_own_voter(&mut self, voter: Option<NodeId>) {
         self.own_voter = voter;
     }

@@ -33,7 +33,6 @@ mod update;
 mod warnings;
 
 pub(crate) use self::duty::why_stopped;
-#[doc(hidden)]
 pub use self::external::UnitActivity;
 pub(crate) use self::external::UnitCheck;
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};

@@ -34,7 +34,6 @@ pub(crate) use level::outdated_members;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use crate::engine::compat::in_planner::*;
 use crate::engine::dependencies::{bases, priority};
 use crate::engine::event::Timeline;
 use crate::engine::level::ProgramVersion;

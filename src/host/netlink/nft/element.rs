@@ -11,7 +11,6 @@ use netlink_packet_netfilter::nftables::{
 
 use super::batch::Batch;
 use super::layout::{ETHERTYPE_ARP, IPV4, IPV6};
-#[doc(hidden)]
 pub use super::layout::{LEASE, PERMIT};
 use super::{FAMILIES, TABLE};
 
@@ -132,7 +131,3 @@ fn message(set: &str, elements: Vec<Vec<SetElementAttribute>>) -> SetElementMess
 pub(super) fn of(set: &str) -> Vec<SetElementList> {
     vec![SetElementList::Table(TABLE.into()), SetElementList::Set(set.into())]
 }
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use super::compat::Slot;

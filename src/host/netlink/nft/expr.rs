@@ -119,7 +119,3 @@ pub fn judge(judgement: &Judgement) -> Expression {
     ])
     .into()
 }
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use super::compat::{absent_from, constant, judge_by, meta_is_not};

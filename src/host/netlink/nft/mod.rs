@@ -19,7 +19,6 @@
 //! represents the lease, so renewal has a constant cost.
 
 pub mod batch;
-mod compat;
 pub mod element;
 pub mod expr;
 mod family;
@@ -39,7 +38,3 @@ pub const TABLE: &str = "pkgctl";
 /// The families that can hold a guard table, on any kernel and in any version of pkgctl.
 pub(crate) const FAMILIES: [NetfilterProtoFamily; 3] =
     [NetfilterProtoFamily::Inet, NetfilterProtoFamily::ARP, NetfilterProtoFamily::NetDev];
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "keeps the paths of 0.1.0")]
-pub use compat::Slot;

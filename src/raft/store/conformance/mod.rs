@@ -26,12 +26,13 @@ use crate::engine::command::{Command, Entry};
 use crate::engine::{ClusterId, NodeId, Profile, State, WallMillis};
 use crate::raft::record::{LogMark, LogRecord, Payload, Vote};
 
-/// Runs each named test of the suite on both engines.
+/// Runs each named test of the suite on each engine of the build.
 macro_rules! on_both {
     ($($test:ident),* $(,)?) => {
         mod on_sled {
             $(#[test] fn $test() { super::$test::<crate::raft::store::sled::SledTable>(); })*
         }
+        #[cfg(feature = "store-redb")]
         mod on_redb {
             $(#[test] fn $test() { super::$test::<crate::raft::store::redb::RedbTable>(); })*
         }

@@ -8,7 +8,7 @@ use pkgctl::api::backend::Backend;
 use pkgctl::engine::State;
 use pkgctl::engine::everywhere::{LocalHealth, condition};
 use pkgctl::engine::state::{Desired, Eligibility, PackageEntry, Phase};
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 use pkgctl::package::On;
 
 use crate::world::{World, now, sleep};

@@ -17,7 +17,7 @@ use pkgctl::engine::notice::{Choice, Severity};
 use pkgctl::engine::scan::{Packages, Scan};
 use pkgctl::engine::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::{LogIndex, State};
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 use pkgctl::package::{NodeName, On, Package, PackageName};
 use serde_json::Value;
 

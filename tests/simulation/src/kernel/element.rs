@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 
 use crate::acts::{Activity, ActivityId};
 use crate::machine::Machine;

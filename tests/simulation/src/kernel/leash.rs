@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use pkgctl::engine::HolderTime;
 use pkgctl::keeper::core::{Input, ProgramEvent};
-use pkgctl::keeper::protocol::{Exit, Place};
+use pkgctl::keeper_protocol::{Exit, Place};
 
 use crate::acts::{Activity, ActivityId};
 use crate::keeper::Inbox;

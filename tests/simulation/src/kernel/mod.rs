@@ -10,7 +10,7 @@ pub mod leash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pkgctl::keeper::protocol::Place;
+use pkgctl::keeper_protocol::Place;
 use pkgctl::package::PackageName;
 use pkgctl::resource::instance::Instance;
 

@@ -16,7 +16,7 @@ use pkgctl::agent::platform::SessionRecord;
 use pkgctl::engine::replication::CopyId;
 use pkgctl::engine::{HolderTime, NodeId, WallMillis};
 use pkgctl::keeper::core::Now;
-use pkgctl::keeper::protocol::Configuration;
+use pkgctl::keeper_protocol::Configuration;
 use pkgctl::package::NodeName;
 use pkgctl::raft::store::identity::IDENTITY_FILE;
 
