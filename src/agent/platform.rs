@@ -59,14 +59,9 @@ pub trait Platform: Clone + Send + Sync + 'static {
     /// A random number.
     fn nonce(&self) -> Nonce;
 
-    /// Warnings for `status` that are not in the replicated state.
-    fn node_warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// [`Self::node_warnings`] as findings, and the other facts for `status` that only the host knows.
+    /// The findings and other facts for `status` that only the host knows.
     fn local_facts(&self) -> LocalFacts {
-        LocalFacts::of_warnings(self.node_warnings())
+        LocalFacts::default()
     }
 
     /// Whether this node has a notification target.
@@ -314,7 +309,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Reads disk space, settings, the checksums of these packages' files and, optionally, the daemons' logs.
-    fn diagnose(&self, _packages: Vec<Package>, _logs: bool) -> impl Future<Output = HostDiagnostics> + Send {
+    fn diagnose(&self, _logs: bool) -> impl Future<Output = HostDiagnostics> + Send {
         async { HostDiagnostics::default() }
     }
 

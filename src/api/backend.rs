@@ -143,14 +143,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// This node's non-replicated status.
     fn local(&self) -> Local;
 
-    /// Warnings for `status` that are not in the replicated state.
-    fn node_warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// [`Self::node_warnings`] and the other facts for `status` that [`Self::local`] lacks.
+    /// The findings and other facts for `status` that neither the replicated state nor [`Self::local`] has.
     fn local_facts(&self) -> LocalFacts {
-        LocalFacts::of_warnings(self.node_warnings())
+        LocalFacts::default()
     }
 
     /// This node's wall clock.

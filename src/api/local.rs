@@ -83,18 +83,6 @@ impl LocalFacts {
         }
         view
     }
-
-    /// For an implementation that has only untyped warnings.
-    pub(crate) fn of_warnings(warnings: Vec<String>) -> Self {
-        Self {
-            findings: warnings.into_iter().map(|it| Finding::new(FindingKind::Agent, it)).collect(),
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn warnings(self) -> Vec<String> {
-        self.findings.into_iter().filter_map(|finding| finding.warning).collect()
-    }
 }
 
 /// A package as its owner sees it now.

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::local::Local;
+use super::local::{LivePackage, Local};
 use crate::engine::command::StopScope;
 use crate::engine::event::Event;
 use crate::engine::fence::call::FenceSaid;
@@ -52,6 +52,45 @@ pub struct Status {
     pub stale: bool,
     /// Every package, by name.
     pub packages: Vec<PackageView>,
+    /// The most severe first.
+    #[serde(default)]
+    pub findings: Vec<health::Finding>,
+    /// Whether there is a finding of that kind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failover_off: bool,
+    /// The voters whose shutdown would cost a quorum; absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed_voters: Option<Vec<NodeName>>,
+    /// Why members cannot be shut down even when they own no package; absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown_risks: Option<BTreeMap<NodeName, String>>,
+    /// In a stale status, the present state of this node's own packages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) live: Vec<LivePackage>,
+    /// Absent if no member has `links`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) networks: Option<networks::Networks>,
+}
+
+impl Status {
+    /// The status of a node that is in no cluster.
+    pub(crate) fn without_cluster(node: NodeName, local: Local) -> Self {
+        Self {
+            cluster: None,
+            removed: None,
+            local,
+            node,
+            applied: LogIndex(0),
+            stale: false,
+            packages: Vec::new(),
+            findings: Vec::new(),
+            failover_off: false,
+            needed_voters: None,
+            shutdown_risks: None,
+            live: Vec::new(),
+            networks: None,
+        }
+    }
 }
 
 /// A node that was removed from its cluster, in `status`.
@@ -169,19 +208,11 @@ pub struct PackageDetail {
     pub definition: Package,
     /// Its events in the ledger, oldest first.
     pub events: Vec<Event>,
-}
-
-/// [`PackageDetail`] as it is written in JSON.
-#[derive(Debug, Serialize)]
-pub(crate) struct PackageDetailJson {
-    #[serde(flatten)]
-    pub detail: PackageDetail,
     /// The findings about recent restarts in place.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<health::Finding>,
-    /// The nodes that `stop` has disabled, or that `run` has not enabled yet; absent from agents up to 0.6.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub disabled_nodes: Option<Vec<NodeName>>,
+    /// The nodes that `stop` has disabled, or that `run` has not enabled yet.
+    pub disabled_nodes: Vec<NodeName>,
 }
 
 /// `GET /v1/packages/P/owner`: the package's current owner (X3).
@@ -330,6 +361,8 @@ pub struct FenceTest {
     pub monitor: FenceSaid,
     /// The result of the `status` action.
     pub status: FenceSaid,
+    /// How long the status query took.
+    pub status_ms: Option<u64>,
 }
 
 /// `POST /v1/fences/N/order`.
@@ -507,6 +540,12 @@ pub struct ClientIssued {
     pub authority: String,
     /// The members' addresses.
     pub endpoints: Vec<SocketAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallMillis>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// `GET /v1/cluster/clients`, an element for each operator that was ever given a certificate.
@@ -516,6 +555,15 @@ pub struct ClientView {
     /// The user's record, including when it was admitted and revoked.
     #[serde(flatten)]
     pub operator: Operator,
+    /// When the newest certificate expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallMillis>,
+    /// An earlier CA has signed all of the user's certificates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
+    /// The command that renews the newest certificate, if that is outdated or has expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renewal: Option<String>,
 }
 
 /// `GET /v1/changes`.

@@ -1,4 +1,4 @@
-//! Reads this host's disk space, settings, file checksums and daemon logs for `pkgctl doctor`.
+//! Reads this host's disk space, settings and daemon logs for `pkgctl doctor`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
@@ -20,7 +20,6 @@ use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::blocking;
 use crate::config::{Config, Places};
-use crate::engine::drift::NO_CHECKSUM;
 use crate::host::inventory::roots::{self, Source};
 use crate::host::secrets;
 use crate::maps::CollectMap;
@@ -28,33 +27,28 @@ use crate::package::Package;
 
 /// The limit for each part of the report. Any file can be on a filesystem that does not respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// A larger file is compared by its size and its beginning.
-const CHECKSUM_MAX_BYTES: u64 = 32 << 20;
 const KEEPER_LOG_BYTES: u64 = 32 << 10;
 
 pub(super) async fn collect(
     places: &Places,
     config: Arc<ConfigFile>,
     registered: SocketAddr,
-    packages: Vec<Package>,
     logs: bool,
 ) -> HostDiagnostics {
     let dirs = [places.state_dir(), places.log_dir()];
-    let (free_bytes, settings, files, logs) = tokio::join!(
+    let (free_bytes, settings, logs) = tokio::join!(
         read_with_timeout("the free disk space", move || Ok(dirs
             .iter()
             .filter_map(|dir| free_bytes(dir))
             .collect_map())),
         read_with_timeout("agent.toml", move || Ok(settings(&config.after_reboot(registered)?))),
-        read_with_timeout("the files that packages use", move || Ok(checksums(&packages))),
         async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
     );
-    let errors = [free_bytes.as_ref().err(), settings.as_ref().err(), files.as_ref().err()];
+    let errors = [free_bytes.as_ref().err(), settings.as_ref().err()];
     HostDiagnostics {
         errors: errors.into_iter().flatten().cloned().collect(),
         free_bytes: free_bytes.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
-        files: files.unwrap_or_default(),
         logs,
         ..HostDiagnostics::default()
     }
@@ -94,44 +88,6 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("notify", format!("[{}]", targets.iter().join(", "))),
     ];
     settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_map()
-}
-
-/// What releases before 0.7.0 compare. `host::inventory` replaces it once every member has been upgraded.
-fn checksums(packages: &[Package]) -> BTreeMap<String, String> {
-    let sources: BTreeSet<Source> = packages.iter().flat_map(roots::named_by).collect();
-    let of_source = |source| match source {
-        Source::File(path) => Some((path.clone(), checksum(&[PathBuf::from(path)]))),
-        Source::Unit(unit) => Some((unit.clone(), checksum(&roots::legacy_unit_files(&unit)))),
-        Source::Command(_) | Source::Listed(_) => None,
-    };
-    sources.into_iter().filter_map(of_source).collect_map()
-}
-
-/// A CRC is sufficient, because the aim is to detect accidents.
-fn checksum(paths: &[PathBuf]) -> String {
-    let mut crc = crc32fast::Hasher::new();
-    let mut size = 0;
-    let mut buffer = vec![0; 64 << 10];
-    let result = paths.iter().try_for_each(|path| {
-        let metadata = path.metadata()?;
-        if !metadata.is_file() {
-            return Err(io::Error::other("not a regular file"));
-        }
-        size += metadata.len();
-        let mut file =
-            OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?.take(CHECKSUM_MAX_BYTES);
-        loop {
-            match file.read(&mut buffer)? {
-                0 => return Ok(()),
-                length => crc.update(&buffer[..length]),
-            }
-        }
-    });
-    match result {
-        Ok(()) => format!("{size} bytes, CRC {:08x}", crc.finalize()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => NO_CHECKSUM.to_owned(),
-        Err(error) => error.to_string(),
-    }
 }
 
 async fn daemon_logs(places: &Places) -> BTreeMap<String, String> {

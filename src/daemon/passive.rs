@@ -145,7 +145,7 @@ async fn status(State(passive): State<PassiveNode>) -> Json<Status> {
         since: record.since,
         sentence: record.current_message(&passive.start.places),
     });
-    Json(Status { cluster: None, removed, local, node, applied: LogIndex(0), stale: false, packages: Vec::new() })
+    Json(Status { removed, ..Status::without_cluster(node, local) })
 }
 
 /// The only possible change is a join, so respond after a short delay and let the client check again.

@@ -350,8 +350,8 @@ impl Platform for HostPlatform {
         needs::database::adopt(&adoption).await
     }
 
-    async fn diagnose(&self, packages: Vec<Package>, logs: bool) -> HostDiagnostics {
-        diagnostics::collect(&self.places, self.config_file.clone(), self.registered_address, packages, logs).await
+    async fn diagnose(&self, logs: bool) -> HostDiagnostics {
+        diagnostics::collect(&self.places, self.config_file.clone(), self.registered_address, logs).await
     }
 
     async fn list_files(&self, packages: Vec<(Package, Vec<String>)>, key: [u8; 32]) -> Vec<FileTree> {
@@ -387,10 +387,6 @@ impl Platform for HostPlatform {
         use std::net::ToSocketAddrs;
         let found = crate::blocking::run(format!("resolve {name}"), move || (name, 0).to_socket_addrs()).await;
         found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
-    }
-
-    fn node_warnings(&self) -> Vec<String> {
-        self.local_facts().warnings()
     }
 
     fn local_facts(&self) -> LocalFacts {

@@ -26,20 +26,9 @@ pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 /// Version of this protocol.
 pub const VERSION: u32 = 7;
 /// Oldest version that is served.
-pub const OLDEST_VERSION: u32 = 1;
-/// The first version that supports [`Op::Run`].
-pub const RUNS_COMMANDS: u32 = 2;
+pub const OLDEST_VERSION: u32 = 7;
 /// The first version that supports in-place upgrades.
 pub const UPGRADES: u32 = 3;
-/// The first version in which a keeper can extend its lease during maintenance.
-pub(crate) const EXTENDS_LEASES: u32 = 4;
-/// The first version in which a keeper supports address options, health ports, announced routes, bind and network
-/// mounts, and the profile `fastest`.
-pub(crate) const STEERS: u32 = 5;
-/// The first version that supports two-node mode and `force_unmount`.
-pub(crate) const PAIRS: u32 = 6;
-/// The first version that supports `source_for`.
-pub(crate) const SOURCE_ADDRESSES: u32 = 7;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
@@ -61,9 +50,9 @@ pub enum ToKeeper {
     Configure(Configuration),
     /// Extends the keeper's prefix of the log (rule 7).
     Learn(Learn),
-    /// Whether to extend the lease without the voters (rule 25). Requires version 4.
+    /// Whether to extend the lease without the voters (rule 25).
     KeepRunning(Order),
-    /// Whether this keeper's own ack suffices in a lease set of two. Requires version 6.
+    /// Whether this keeper's own ack suffices in a lease set of two.
     TwoNode {
         on: bool,
         /// The entry that set the mode. The keeper ignores older ones, which a restarted agent may send.
@@ -97,7 +86,7 @@ pub enum ToKeeper {
         op: Op,
     },
     /// The storage servers and fence devices, to which `source_for` does not apply. A host that is listed without addresses
-    /// keeps its previous ones. Requires version 7.
+    /// keeps its previous ones.
     Infrastructure(Hosts),
 }
 
@@ -141,7 +130,7 @@ pub enum Op {
     },
     /// Take over an address: add drop rules, add the address without DAD, probe for duplicates, unblock and announce.
     StartIp { place: Place, ip: IpResource },
-    /// [`Op::SetIp`] or [`Op::StartIp`] for an address with options. Requires version 5.
+    /// [`Op::SetIp`] or [`Op::StartIp`] for an address with options.
     TakeIp {
         place: Place,
         ip: IpResource,
@@ -161,7 +150,7 @@ pub enum Op {
         /// How long to wait before killing the leash.
         grace: Millis,
     },
-    /// Run a command in a running program's leash. Completes when the command exits. Requires [`RUNS_COMMANDS`].
+    /// Run a command in a running program's leash. Completes when the command exits.
     Run {
         place: Place,
         command: ProgramSpec,

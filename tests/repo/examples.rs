@@ -4,7 +4,7 @@ use pkgctl::config::Config;
 use pkgctl::package::kind::KINDS;
 use pkgctl::package::{constraints, parse};
 
-use crate::pages::{is_pointer, pages};
+use crate::pages::pages;
 
 const ADDRESS: &str = "[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.100/24\"\n";
 const DATABASE: &str = "[[resource]]\nkind = \"postgresql\"\ncluster = \"15/main\"\n";
@@ -120,7 +120,7 @@ fn every_placement_key_has_an_example() {
 
 #[test]
 fn every_guide_starts_with_commands_and_their_output() {
-    for (name, page) in pages().iter().filter(|(name, page)| name.starts_with("docs/guides/") && !is_pointer(page)) {
+    for (name, page) in pages().iter().filter(|(name, _)| name.starts_with("docs/guides/")) {
         let opening: String = page.split_inclusive("\n## ").take(2).collect();
         let is_shown = blocks(&opening).iter().any(|block| block.language == "console");
         assert!(is_shown, "{name} has no console block before its second section");

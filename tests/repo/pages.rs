@@ -7,14 +7,6 @@ use std::process::Command;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// The pages below `docs` that the messages, templates and sample files of releases name. Never remove an entry.
-const NAMED_BY_RELEASES: &str = "\
-    fallback fencing http kv monitoring package-file security standalone storage \
-    guides/addresses guides/clients guides/database guides/drbd guides/fencing guides/install guides/kv \
-    guides/monitoring guides/nfs guides/readiness guides/redis guides/replication guides/routed-networks \
-    guides/standalone guides/troubleshooting guides/two-nodes internals/storage reference/configuration \
-    reference/findings reference/http reference/package-file reference/redis reference/security";
-
 /// The Markdown pages, keyed by their path from the repository root.
 pub(crate) fn pages() -> BTreeMap<String, String> {
     let root = Path::new(ROOT);
@@ -46,11 +38,6 @@ fn anchor(heading: &str) -> String {
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-/// Whether a page only says where its content has moved.
-pub(crate) fn is_pointer(page: &str) -> bool {
-    page.lines().nth(2).is_some_and(|line| line.starts_with("This page has moved"))
-}
-
 /// The target of a link, as a path from the repository root.
 fn resolve(page: &str, link: &str) -> String {
     let root = Path::new(ROOT).canonicalize().unwrap();
@@ -65,7 +52,6 @@ fn links_lead_to_current_pages_and_headings() {
     for (name, text) in &pages {
         for (path, heading) in links(text) {
             let Some(target) = pages.get(&resolve(name, &path)) else { continue };
-            assert!(!is_pointer(target), "{name} links to {path}, which has moved");
             let has = |heading: &String| target.lines().any(|line| line.starts_with('#') && anchor(line) == *heading);
             assert!(heading.as_ref().is_none_or(has), "{name} links to {path}#{heading:?}, which is not there");
         }
@@ -89,8 +75,8 @@ fn the_index_lists_every_page() {
     const INDEX: &str = "docs/README.md";
     let pages = pages();
     let listed: BTreeSet<String> = links(&pages[INDEX]).iter().map(|(path, _)| resolve(INDEX, path)).collect();
-    for (name, text) in &pages {
-        assert!(name == INDEX || is_pointer(text) || listed.contains(name), "{INDEX} has no link to {name}");
+    for name in pages.keys() {
+        assert!(name == INDEX || listed.contains(name), "{INDEX} has no link to {name}");
     }
 }
 
@@ -103,15 +89,6 @@ fn pages_that_the_product_names_are_current() {
     let pages = pages();
     for line in String::from_utf8(output.stdout).unwrap().lines() {
         let (file, name) = line.split_once(':').unwrap();
-        let page = pages.get(name).unwrap_or_else(|| panic!("{file} names {name}, which does not exist"));
-        assert!(!is_pointer(page) || file == "src/service/setup/manual.rs", "{file} names {name}, which has moved");
-    }
-}
-
-#[test]
-fn pages_that_releases_name_still_exist() {
-    let pages = pages();
-    for name in NAMED_BY_RELEASES.split(' ') {
-        assert!(pages.contains_key(&format!("docs/{name}.md")), "keep docs/{name}.md, at least as a pointer");
+        assert!(pages.contains_key(name), "{file} names {name}, which does not exist");
     }
 }

@@ -12,7 +12,7 @@ use crate::agent::context::Pass;
 use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::engine::{State, VoterTime};
-use crate::keeper_protocol::{Hosts, SOURCE_ADDRESSES, ToKeeper};
+use crate::keeper_protocol::{Hosts, ToKeeper};
 use crate::maps::CollectMap;
 use crate::package::kind::Hold;
 use crate::package::secret::is_secret_name;
@@ -46,7 +46,7 @@ impl<P: Platform> KeeperConnection<P> {
 
     pub(super) fn relay_infrastructure(&mut self, pass: &Pass) {
         // While it replays the log, a restarted agent knows fewer hosts than its keeper.
-        if !pass.is_current || !self.supports(SOURCE_ADDRESSES) {
+        if !pass.is_current || !self.is_supported() {
             return;
         }
         if pass.changed.is_all() {

@@ -5,7 +5,7 @@ use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::lease::coverage::{Order, Report, Stage};
 use crate::engine::{Command, LogIndex, SessionId, State};
-use crate::keeper_protocol::{EXTENDS_LEASES, ToKeeper};
+use crate::keeper_protocol::ToKeeper;
 
 /// What was exchanged over the current connection to the keeper.
 #[derive(Debug, Default)]
@@ -45,9 +45,9 @@ impl<P: Platform> KeeperConnection<P> {
         self.sent.keep_running.report = Some(report);
     }
 
-    /// Sends the order and proposes the report that are due. An older keeper takes no part, so it is never covered.
+    /// Sends the order and proposes the report that are due.
     pub(super) fn relay_keep_running(&mut self) {
-        if !self.supports(EXTENDS_LEASES) {
+        if !self.is_supported() {
             return;
         }
         let Some(session) = self.session() else { return };

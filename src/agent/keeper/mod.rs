@@ -28,7 +28,7 @@ use crate::api::local::Local;
 use crate::engine::lease::{Knowledge, Learn};
 use crate::engine::level::program_version;
 use crate::engine::{SessionId, VoterTime};
-use crate::keeper_protocol::{Exit, LeaseView, RunningKind, ToKeeper, UPGRADES, Welcome};
+use crate::keeper_protocol::{Exit, LeaseView, OLDEST_VERSION, RunningKind, ToKeeper, UPGRADES, Welcome};
 use crate::package::{Millis, PackageName};
 use crate::resource::Place;
 
@@ -219,9 +219,9 @@ impl<P: Platform> KeeperConnection<P> {
         self.welcome.as_ref().map(|keeper| &keeper.lease)
     }
 
-    /// Whether the keeper has at least this protocol version.
-    pub(crate) fn supports(&self, version: u32) -> bool {
-        self.welcome.as_ref().is_some_and(|keeper| keeper.version >= version)
+    /// Whether a keeper is connected that understands every message. An older one is only asked to upgrade itself.
+    fn is_supported(&self) -> bool {
+        self.welcome.as_ref().is_some_and(|keeper| keeper.version >= OLDEST_VERSION)
     }
 
     /// The keeper's session, if it is in the log and its lease has not ended.

@@ -7,7 +7,7 @@ use crate::agent::context::Pass;
 use crate::agent::node::self_report::status_line;
 use crate::agent::platform::Platform;
 use crate::engine::{Feature, LogIndex, Profile, VoterTime};
-use crate::keeper_protocol::{Configuration, Hosts, PAIRS, STEERS, ToKeeper};
+use crate::keeper_protocol::{Configuration, Hosts, ToKeeper};
 use crate::raft::Unfit;
 use crate::raft::peers::Peers;
 
@@ -88,11 +88,7 @@ impl<P: Platform> KeeperConnection<P> {
 
     pub(super) fn configure(&mut self) {
         let Some(keeper) = &self.welcome else { return };
-        let Some(mut wanted) = self.cx.read(|state| configuration(state, self.cx.me, &keeper.lease)) else { return };
-        // An older keeper cannot decode it, and keeps the next longer lease until it is upgraded.
-        if wanted.profile == Profile::Fastest && keeper.version < STEERS {
-            wanted.profile = Profile::Fast;
-        }
+        let Some(wanted) = self.cx.read(|state| configuration(state, self.cx.me, &keeper.lease)) else { return };
         // Below level 5, a node that has lost its `listen` network must also lose Raft, or it would keep its packages.
         if self.cx.read(|state| state.supports(Feature::RaftOverLinks)) {
             self.cx.peers.set_addresses(wanted.peers.clone());
@@ -107,7 +103,7 @@ impl<P: Platform> KeeperConnection<P> {
     /// Tells the keeper whether its own vote is enough for its lease (P1).
     pub(super) fn relay_two_node(&mut self) {
         let mode = self.cx.read(|state| state.two_node);
-        if mode.changed > self.sent.two_node && self.supports(PAIRS) {
+        if mode.changed > self.sent.two_node && self.is_supported() {
             self.sent.two_node = mode.changed;
             self.cx.send_to_keeper(ToKeeper::TwoNode { on: mode.on, index: mode.changed });
         }

@@ -31,11 +31,7 @@ const EXIT_REPORTED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Checks a resource that is up. A file that only the check lacks says nothing about the service, and would also prevent
 /// its restart. The first check after a start or an update uses [`finding`], and fails for such a file.
-pub(crate) async fn routine_finding<P: Platform>(
-    keeper_host: &KeeperHost<P>,
-    target: &Target,
-    knows_commands: bool,
-) -> Finding {
+pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> Finding {
     let Some(check) = &target.resource.check else { return Finding::Well };
     let needs = match (&check.question, target.resource.kind.hold()) {
         (Question::Request(request), _) => request.needs(),
@@ -53,7 +49,7 @@ pub(crate) async fn routine_finding<P: Platform>(
             return skip(keeper_host, target, check, &why).await;
         }
     }
-    finding(keeper_host, target, knows_commands).await
+    finding(keeper_host, target).await
 }
 
 /// Logs that a check cannot be run, at most once in its interval.
@@ -64,17 +60,9 @@ async fn skip<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: 
 }
 
 /// Runs the resource's health check once.
-pub(crate) async fn finding<P: Platform>(
-    keeper_host: &KeeperHost<P>,
-    target: &Target,
-    knows_commands: bool,
-) -> Finding {
+pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> Finding {
     let Some(check) = &target.resource.check else { return Finding::Well };
-    // An older keeper cannot run commands. These checks begin once it has been restarted.
-    if matches!(check.question, Question::Command(_) | Question::Own) && !knows_commands {
-        return Finding::Well;
-    }
-    // A program adopted from an agent of 0.2.0 has no saved credentials. A failed lookup says nothing about its health.
+    // An adopted program may have no saved credentials. A failed lookup says nothing about its health.
     if let (Question::Command(_) | Question::HostCommand(_), Hold::Program(program)) =
         (&check.question, target.resource.kind.hold())
         && let Some(user) = program.user.as_deref().filter(|user| keeper_host.platform.credentials(user).is_err())

@@ -13,7 +13,7 @@ use crate::agent::operations::{check, devices};
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::supervisor::{Action, Settled};
-use crate::keeper_protocol::{PAIRS, RUNS_COMMANDS, SOURCE_ADDRESSES, STEERS};
+use crate::keeper_protocol::OLDEST_VERSION;
 use crate::package::kind::{Hold, Steering};
 use crate::package::{On, Resource, uuid};
 use crate::resource::{self, Target, Trouble};
@@ -29,9 +29,7 @@ impl<P: Platform> LocalPackages<P> {
                 self.start(part, number, target(resource, token, session), keeper)
             }
             Action::Open { resource, token, session } => self.open(part.clone(), target(resource, token, session)),
-            Action::Check { resource, token, session } => {
-                self.check(part.clone(), target(resource, token, session), keeper)
-            }
+            Action::Check { resource, token, session } => self.check(part.clone(), target(resource, token, session)),
             Action::Stop { resource, token, session } => self.stop(part, number, target(resource, token, session)),
             Action::Release { token, session, outcome } => {
                 self.release(part, Release { number, token, session, outcome })
@@ -52,8 +50,7 @@ impl<P: Platform> LocalPackages<P> {
     }
 
     fn start(&self, part: &Part, number: u64, mut target: Target, keeper: &KeeperConnection<P>) {
-        let outdated =
-            keeper.last_known().filter(|keeper| keeper.version < keeper_version_for(&target.resource, part.on));
+        let outdated = keeper.last_known().filter(|keeper| keeper.version < OLDEST_VERSION);
         if let Some(keeper) = outdated {
             let why = format!(
                 "this node's keeper is still version {}, which does not support this resource: move packages off the \
@@ -110,19 +107,18 @@ impl<P: Platform> LocalPackages<P> {
     }
 
     /// Spawns a health check, which runs concurrently with other actions.
-    fn check(&self, part: Part, target: Target, keeper: &KeeperConnection<P>) {
-        let knows_commands = keeper.supports(RUNS_COMMANDS);
+    fn check(&self, part: Part, target: Target) {
         let is_awaited = self.runners.get(&part).is_some_and(|one| one.supervisor.awaits_check(&target.resource.name));
         if target.resource.kind.hold().unit().is_some() {
-            return self.check_unit(part, target, is_awaited, knows_commands);
+            return self.check_unit(part, target, is_awaited);
         }
         self.cx.spawn("health check", |cx| async move {
             let keeper_host = &cx.keeper_host;
             let steering = target.resource.kind.spec().steering();
             let finding = match steering {
                 Some(Steering::Provider(cloud)) => keeper_host.steer(&cx.consensus, &target, cloud).await,
-                None if !is_awaited => check::routine_finding(keeper_host, &target, knows_commands).await,
-                Some(Steering::Advertisement) | None => check::finding(keeper_host, &target, knows_commands).await,
+                None if !is_awaited => check::routine_finding(keeper_host, &target).await,
+                Some(Steering::Advertisement) | None => check::finding(keeper_host, &target).await,
             };
             let Target { resource, token, .. } = target;
             cx.send(Event::Package(PackageEvent::Checked { part, resource: resource.name, token, finding }));
@@ -157,18 +153,5 @@ fn settled(result: Result<String, Trouble>) -> Settled {
         Ok(detail) => Settled::Done { detail },
         Err(Trouble::Failed(why)) => Settled::Failed { why },
         Err(Trouble::Refused(why)) => Settled::Refused { why },
-    }
-}
-
-/// The protocol version that a keeper needs to start the resource. A keeper can outlive its agent's upgrade.
-fn keeper_version_for(resource: &Resource, on: On) -> u32 {
-    match resource.kind.hold() {
-        _ if !resource.kind.source_for().is_empty() => SOURCE_ADDRESSES,
-        _ if resource.kind.forces_unmount() => PAIRS,
-        _ if resource.has_address_options() || resource.kind.spec().steering().is_some() => STEERS,
-        Hold::Mount(mount) if mount.is_bind() || mount.is_network() => STEERS,
-        _ if on == On::EveryNode => RUNS_COMMANDS,
-        Hold::Verbs(_) | Hold::Unit(_) | Hold::Volumes(_) | Hold::Replica(_) => RUNS_COMMANDS,
-        Hold::Address(_) | Hold::Program(_) | Hold::Reservation(_) | Hold::Mount(_) => 0,
     }
 }

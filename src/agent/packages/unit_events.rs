@@ -30,7 +30,7 @@ enum Answer {
 
 impl<P: Platform> LocalPackages<P> {
     /// Spawns a unit's health check. systemd is queried only if the check fails, or instead of it during an upgrade.
-    pub(super) fn check_unit(&self, part: Part, target: Target, is_awaited: bool, knows_commands: bool) {
+    pub(super) fn check_unit(&self, part: Part, target: Target, is_awaited: bool) {
         let awaits_upgrade =
             self.runners.get(&part).is_some_and(|runner| runner.supervisor.awaits_upgrade(&target.resource.name));
         self.cx.spawn("health check", |cx| async move {
@@ -39,9 +39,9 @@ impl<P: Platform> LocalPackages<P> {
             let finding = if awaits_upgrade {
                 Finding::Unknown { why: "the unit is being upgraded".to_owned() }
             } else if is_awaited {
-                check::finding(&cx.keeper_host, &target, knows_commands).await
+                check::finding(&cx.keeper_host, &target).await
             } else {
-                check::routine_finding(&cx.keeper_host, &target, knows_commands).await
+                check::routine_finding(&cx.keeper_host, &target).await
             };
             let activity = match inspector.zip(target.resource.kind.hold().unit()) {
                 Some((inspector, unit)) if finding != Finding::Well => inspector.unit_activity(unit).await,

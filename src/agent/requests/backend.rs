@@ -142,10 +142,6 @@ impl<P: Platform> Backend for Agent<P> {
         self.scan_history(scan)
     }
 
-    fn node_warnings(&self) -> Vec<String> {
-        self.local_facts().warnings()
-    }
-
     fn local_facts(&self) -> LocalFacts {
         let view = self.view.get();
         let mut facts = self.platform.local_facts();

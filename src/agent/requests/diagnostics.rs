@@ -39,8 +39,7 @@ impl<P: Platform> Agent<P> {
                 networks: 1 + member.links.len(),
                 version: version.or_else(|| versions.get(id).map(|program| program.version.clone())),
                 error: report.as_ref().err().cloned(),
-                // Checksums never reach a client.
-                host: report.ok().map(|host| HostDiagnostics { files: BTreeMap::new(), ..host }),
+                host: report.ok(),
             }
         });
         join_all(queries.collect::<Vec<_>>()).await
@@ -49,12 +48,6 @@ impl<P: Platform> Agent<P> {
     async fn diagnose(&self, node: NodeId, logs: bool) -> Result<HostDiagnostics, String> {
         if node == self.me {
             return Ok(self.diagnose_here(logs).await);
-        }
-        if !self.consensus.read(|state| state.supports(Feature::RemoteDiagnostics)) {
-            return Err(format!(
-                "this requires {} or later on every member",
-                Feature::RemoteDiagnostics.level().release()
-            ));
         }
         match self.fencer.call_agent(node, &AgentRequest::Diagnose { logs }, RESPONSE_TIMEOUT).await? {
             AgentResponse::Diagnosed(report) => Ok(*report),
@@ -68,9 +61,7 @@ impl<P: Platform> Agent<P> {
             let all = state.packages.values().map(|entry| &entry.definition);
             all.filter(|package| package.nodes.contains(&self.name)).cloned().collect()
         });
-        let lists_files = self.consensus.read(|state| state.supports(Feature::FileInventories));
-        let with_checksums = if lists_files { Vec::new() } else { packages.clone() };
-        let mut report = self.platform.diagnose(with_checksums, logs).await;
+        let mut report = self.platform.diagnose(logs).await;
         report.agent_version = ProgramVersion::this().version;
         report.keeper_version = self.view.get().local.keeper_version;
         if logs {
@@ -105,9 +96,6 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn list_files(&self, node: NodeId, key: [u8; 32]) -> Result<Vec<FileTree>, String> {
-        if !self.consensus.read(|state| state.supports(Feature::FileInventories)) {
-            return Ok(FileTree::of_checksums(self.diagnose(node, false).await?.files));
-        }
         if node == self.me {
             return Ok(self.list_files_here(key).await);
         }

@@ -29,12 +29,7 @@ export function showFindings(overview) {
  * @param {Overview} overview
  * @returns {Finding[]}
  */
-function listed({ findings, cluster, packages }) {
-  if (!findings) {
-    // An older agent returns only strings.
-    const subject = { packages: [], nodes: [] };
-    return (cluster?.warnings ?? []).map((cause) => ({ kind: cause, severity: "warning", subject, cause }));
-  }
+function listed({ findings, packages }) {
   const missed = new Set(packages.filter((one) => one.missed).map((one) => one.name));
   const isShown = (/** @type {Finding} */ { kind, subject }) =>
     kind === "package" ||

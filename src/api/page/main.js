@@ -156,7 +156,7 @@ async function loadIdentity() {
     asker = await get("v1/whoami");
     byId("who").textContent = asker.role === "viewer" ? `${asker.who} (read-only)` : asker.who;
   } catch {
-    // Older agents lack this route; the UI then stays read-only.
+    // The UI stays read-only until a later attempt succeeds.
   }
 }
 

@@ -11,7 +11,7 @@ use super::body::{Body, By, PathName, QueryParams};
 use super::packages::change;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::failure::ApiError;
-use crate::api::types::credentials::{CertificateIssued, GrantRequest, Revoked, UserView};
+use crate::api::types::credentials::{GrantRequest, Revoked};
 use crate::api::types::{Changed, ClientIssued, ClientRequest, ClientView};
 use crate::engine::credentials::{CredentialChange, UserCertificate};
 use crate::engine::operator::{ClientName, Grant, Operator, Role};
@@ -43,7 +43,7 @@ pub(super) async fn issue<D: Backend>(
     QueryParams(options): QueryParams<CertificateOptions>,
     by: By,
     Body(asked): Body<ClientRequest>,
-) -> Result<Json<CertificateIssued>, ApiError> {
+) -> Result<Json<ClientIssued>, ApiError> {
     let name = name(&given)?;
     backend.linearize().await?;
     let current = backend.read(|state| state.operators.get(&name).map(|operator| operator.grant.clone()));
@@ -79,8 +79,8 @@ pub(super) async fn issue<D: Backend>(
     if backend.read(|state| state.is_ca_ending(ca_since)) {
         warnings.push(ENDS_WITH_ROTATION.to_owned());
     }
-    let issued = ClientIssued { certificate, authority: cluster.ca_certificate, endpoints };
-    Ok(Json(CertificateIssued { issued, expires, replaced: options.replace, warnings }))
+    let authority = cluster.ca_certificate;
+    Ok(Json(ClientIssued { certificate, authority, endpoints, expires, replaced: options.replace, warnings }))
 }
 
 /// The new permissions of a user who has `current`. None if they stay as they are.
@@ -130,7 +130,7 @@ pub(super) async fn revoke<D: Backend>(
 }
 
 /// `GET /v1/cluster/clients`.
-pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<UserView>>, ApiError> {
+pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Vec<ClientView>>, ApiError> {
     backend.linearize().await?;
     let now = backend.wall();
     Ok(Json(backend.read(|state| {
@@ -138,8 +138,8 @@ pub(super) async fn list<D: Backend>(State(backend): State<D>) -> Result<Json<Ve
             let expires = state.credentials.users.get(name).and_then(|keys| keys.expires);
             let outdated = state.has_outdated_certificate(name);
             let is_due = operator.revoked.is_none() && (outdated || expires.is_some_and(|expires| expires < now));
-            let client = ClientView { name: name.clone(), operator: operator.clone() };
-            UserView { client, expires, outdated, renewal: is_due.then(|| state.renewal_command(name)) }
+            let renewal = is_due.then(|| state.renewal_command(name));
+            ClientView { name: name.clone(), operator: operator.clone(), expires, outdated, renewal }
         };
         state.operators.iter().map(view).collect()
     })))

@@ -25,8 +25,7 @@ impl<S: Send + Sync> FromRequest<S> for Definition {
         let media_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
         let is_toml = media_type.is_some_and(|given| given.trim().eq_ignore_ascii_case("application/toml"));
         let Raw(bytes) = Raw::from_request(request, state).await?;
-        // The header used to be ignored, and no package file begins with a brace.
-        if is_toml && !bytes.trim_ascii_start().starts_with(b"{") { from_toml(&bytes) } else { from_json(&bytes) }
+        if is_toml { from_toml(&bytes) } else { from_json(&bytes) }
     }
 }
 

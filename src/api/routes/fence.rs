@@ -14,7 +14,6 @@ use super::switchover::ForceQuery;
 use super::{confirm_off, two_node};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::api::types::two_node::TimedFenceTest;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
 use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::fence::levels::DeviceView;
@@ -148,10 +147,7 @@ pub async fn delete<D: Backend>(State(backend): State<D>, PathName(given): PathN
 }
 
 /// `POST /v1/fences/N/test`: runs `monitor` and `status` from every live member.
-pub(super) async fn test<D: Backend>(
-    State(backend): State<D>,
-    PathName(given): PathName,
-) -> Answer<Vec<TimedFenceTest>> {
+pub(super) async fn test<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<Vec<FenceTest>> {
     let (name, node) = resolve_node(&backend, &given)?;
     require_device(&backend, &name, node)?;
     let monitor = query_all_members(&backend, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
@@ -161,7 +157,7 @@ pub(super) async fn test<D: Backend>(
         let asked = backend.wall();
         let status = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::Status }).await;
         let status_ms = backend.wall().0.checked_sub(asked.0);
-        Some(TimedFenceTest { test: FenceTest { from, monitor, status }, status_ms })
+        Some(FenceTest { from, monitor, status, status_ms })
     };
     Ok(Json(join_all(monitor.into_iter().map(with_status)).await.into_iter().flatten().collect()))
 }

@@ -17,7 +17,8 @@ use super::permits::WholeValues;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::engine::event::{Detail, Event, Gap};
-use crate::engine::incident::{IncidentRecord, Incidents};
+use crate::engine::incident::Incident;
+use crate::engine::incident::Incidents;
 use crate::engine::scan::{Packages, Scan, Unreadable};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
@@ -71,7 +72,7 @@ impl Filter {
         Scan { since: WallMillis(self.since.0.saturating_sub(lookback_ms)), packages, ..Scan::default() }
     }
 
-    fn takes_incident(&self, IncidentRecord { incident, .. }: &IncidentRecord) -> bool {
+    fn takes_incident(&self, incident: &Incident) -> bool {
         incident.until.is_none_or(|until| until >= self.since)
             && self.id.is_none_or(|id| incident.id == id)
             && (self.node.is_none() || incident.from == self.node || incident.to == self.node)
@@ -94,12 +95,12 @@ pub(super) async fn list<D: Backend>(
     json_array(incidents(&backend, filter), query.limit).await
 }
 
-fn incidents<D: Backend>(backend: &D, filter: Filter) -> Batches<IncidentRecord> {
+fn incidents<D: Backend>(backend: &D, filter: Filter) -> Batches<Incident> {
     let events = backend.history(filter.scan(LOOKBACK_MS));
     let batches = stream::try_unfold(Some((events, Incidents::default(), filter)), async |unread| {
         let Some((mut events, mut incidents, filter)) = unread else { return Ok(None) };
         let Some(batch) = events.try_next().await? else {
-            let mut rest = incidents.into_records();
+            let mut rest = incidents.finish();
             rest.retain(|record| filter.takes_incident(record));
             return Ok(Some((rest, None)));
         };

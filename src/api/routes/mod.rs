@@ -69,7 +69,7 @@ pub use nodes::TermRequest;
 pub use page::page_routes;
 pub use plain::plain_routes;
 pub(crate) use plain::status_routes;
-pub use status::{findings_of, status_of};
+pub use status::status_of;
 pub(crate) use switchover::WithEffects;
 pub(crate) use tokens::token_command;
 

@@ -22,11 +22,12 @@ use crate::api::failure::ApiError;
 use crate::api::local::{Local, LocalFacts};
 use crate::api::types::Status;
 use crate::api::types::health::Finding;
-use crate::api::types::overview::{Headline, Overview, OverviewJson, PackageSummary, PackageSummaryJson};
+use crate::api::types::overview::{Headline, Overview, PackageSummary};
 use crate::engine::occupancy::Occupancy;
 use crate::engine::placement::Barred;
 use crate::engine::planner::Note;
 use crate::engine::standby::{Standby, standbys};
+use crate::engine::view::PackageView;
 use crate::engine::{LogIndex, NodeId, State as ClusterState, WallMillis};
 use crate::keeper_protocol::LeaseView;
 use crate::package::Millis;
@@ -152,41 +153,31 @@ fn build<D: Backend>(backend: &D, known: &Inputs) -> CachedOverview {
 /// Builds an uncached overview, and returns it with the log index that it reflects.
 pub(super) async fn overview<D: Backend>(backend: &D) -> (LogIndex, Overview) {
     let known = gather(backend).await;
-    backend.read(|state| (state.applied, overview_of(state, &known).0))
+    backend.read(|state| (state.applied, overview_of(state, &known)))
 }
 
-fn overview_of(state: &ClusterState, known: &Inputs) -> (Overview, Vec<Finding>) {
-    let (Status { cluster, node, stale, packages, .. }, findings) = assess(state, known);
-    let packages: Vec<PackageSummary> = packages.into_iter().map(PackageSummary::of).collect();
-    let headline = Headline::of_findings(cluster.as_ref(), &packages, stale, &findings);
-    (Overview { node, stale, headline, cluster, packages }, findings)
+fn overview_of(state: &ClusterState, known: &Inputs) -> Overview {
+    let Status { cluster, node, stale, packages, findings, .. } = assess(state, known);
+    let barred = known.local.barred();
+    let occupancy = Occupancy::of(state);
+    let packages: Vec<PackageSummary> =
+        packages.into_iter().filter_map(|view| summary(state, view, &barred, &occupancy)).collect();
+    let headline = Headline::of(cluster.as_ref(), &packages, stale, &findings);
+    let maintenance = state.worked_on().into_iter().map(|(scope, _)| scope).collect();
+    Overview { node, stale, headline, findings, cluster, packages, maintenance }
 }
 
 fn json(state: &ClusterState, known: &Inputs) -> Bytes {
-    let (Overview { node, stale, headline, cluster, packages }, findings) = overview_of(state, known);
-    let barred = known.local.barred();
-    let occupancy = Occupancy::of(state);
-    let packages =
-        packages.into_iter().filter_map(|summary| package_json(state, summary, &barred, &occupancy)).collect();
-    let maintenance = state.worked_on().into_iter().map(|(scope, _)| scope).collect();
-    let json = OverviewJson {
-        node: &node,
-        stale,
-        headline: &headline,
-        findings: &findings,
-        cluster: &cluster,
-        packages,
-        maintenance,
-    };
-    serde_json::to_vec(&json).unwrap_or_default().into()
+    serde_json::to_vec(&overview_of(state, known)).unwrap_or_default().into()
 }
 
-fn package_json<'a>(
+fn summary<'a>(
     state: &'a ClusterState,
-    mut summary: PackageSummary,
+    view: PackageView,
     barred: &Barred,
     occupancy: &Occupancy<'a>,
-) -> Option<PackageSummaryJson<'a>> {
+) -> Option<PackageSummary> {
+    let mut summary = PackageSummary::of(view);
     let entry = state.packages.get(&summary.name)?;
     let mut usable = Vec::new();
     let mut unready = BTreeMap::new();
@@ -199,14 +190,14 @@ fn package_json<'a>(
         }
     }
     let wishes = &entry.definition.wishes;
-    Some(PackageSummaryJson {
+    Some(PackageSummary {
         in_maintenance: state.maintenance.of(&summary.name).is_some(),
-        summary,
         standbys: usable,
         unready,
-        after: wishes.after.iter().collect(),
-        with: wishes.with.iter().collect(),
-        apart_from: wishes.apart_from.iter().collect(),
+        after: wishes.after.iter().cloned().collect(),
+        with: wishes.with.iter().cloned().collect(),
+        apart_from: wishes.apart_from.iter().cloned().collect(),
+        ..summary
     })
 }
 

@@ -13,9 +13,7 @@ use super::switchover::{WithEffects, with_effects};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::misspelt::Suspect;
-use crate::api::types::{
-    Changed, CheckRequest, Examined, NodeRequest, Owner, PackageDetail, PackageDetailJson, StopRequest, Stopped,
-};
+use crate::api::types::{Changed, CheckRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped};
 use crate::engine::apply::check_same_database;
 use crate::engine::command::StopScope;
 use crate::engine::containment::OwedStop;
@@ -136,7 +134,7 @@ pub(super) async fn show<D: Backend>(
     PathName(given): PathName,
     granted: Option<Extension<Grant>>,
     QueryParams(freshness): QueryParams<Freshness>,
-) -> Answer<PackageDetailJson> {
+) -> Answer<PackageDetail> {
     let package = name(&given)?;
     freshness.reached(&backend).await?;
     let notes = backend.notes();
@@ -150,8 +148,7 @@ pub(super) async fn show<D: Backend>(
         let definition = entry.definition.clone();
         let definition = if is_admin(granted.as_ref()) { definition } else { definition.masked() };
         let findings = super::health::restarts(state, entry);
-        let detail = PackageDetail { view, definition, events };
-        Some(PackageDetailJson { detail, findings, disabled_nodes: Some(disabled_nodes(entry)) })
+        Some(PackageDetail { view, definition, events, findings, disabled_nodes: disabled_nodes(entry) })
     });
     Ok(Json(detail.ok_or(Rejected::NoSuchPackage { package })?))
 }

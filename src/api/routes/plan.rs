@@ -14,7 +14,8 @@ use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
 use crate::engine::batch::{self, Batch, BatchPlan};
 use crate::engine::command::StopScope;
-use crate::engine::forecast::{Prediction, Supposition, predict};
+use crate::engine::forecast::Forecast;
+use crate::engine::forecast::{Supposition, predict};
 use crate::engine::maintenance::Scope;
 use crate::engine::outcome::operation::move_refusal;
 use crate::engine::placement::{Barred, Candidate, Ruled, place, readiness};
@@ -71,7 +72,7 @@ pub(super) async fn plan<D: Backend>(
 #[derive(Serialize)]
 pub(super) struct Preview {
     #[serde(flatten)]
-    prediction: Prediction,
+    prediction: Forecast,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     staying: Vec<Staying>,
 }
@@ -83,12 +84,12 @@ struct Staying {
     why: String,
 }
 
-fn staying(state: &ClusterState, barred: &Barred, drained: &NodeName, prediction: &Prediction) -> Vec<Staying> {
+fn staying(state: &ClusterState, barred: &Barred, drained: &NodeName, prediction: &Forecast) -> Vec<Staying> {
     let id = state.node_named(drained);
     let mut staying = Vec::new();
     for (package, entry) in &state.packages {
         let is_owned = entry.owner.as_ref().is_some_and(|owner| Some(owner.node) == id);
-        if is_owned && prediction.forecast.packages.iter().all(|one| one.package != *package) {
+        if is_owned && prediction.packages.iter().all(|one| one.package != *package) {
             let why = move_refusal(state, barred, package).unwrap_or_else(|| format!("see `pkgctl why {package}`"));
             staying.push(Staying { package: package.clone(), why });
         }
@@ -101,7 +102,7 @@ async fn preview<D: Backend>(
     backend: &D,
     by: &str,
     suppose: impl FnOnce(&ClusterState, &Barred) -> Result<Option<Supposition>, ApiError>,
-) -> Result<Json<Prediction>, ApiError> {
+) -> Result<Json<Forecast>, ApiError> {
     backend.linearize().await?;
     let local = backend.local();
     let wall = backend.wall();
@@ -117,7 +118,7 @@ pub(super) async fn of_definition<D: Backend>(
     State(backend): State<D>,
     By(by): By,
     Body(PlanRequest { definition }): Body<PlanRequest>,
-) -> Result<Json<Prediction>, ApiError> {
+) -> Result<Json<Forecast>, ApiError> {
     let suppose = |state: &ClusterState, _: &Barred| {
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
         Ok(Some(Supposition::Said(Command::DefinePackage { definition, replaces })))

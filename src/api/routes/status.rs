@@ -12,7 +12,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::health::Finding;
-use crate::api::types::keep_running::StatusJson;
+use crate::api::types::health::{FindingKind, has_kind};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
 use crate::engine::placement::{Barred, place};
 use crate::engine::planner::Note;
@@ -33,29 +33,20 @@ pub(super) async fn status<D: Backend>(
     State(backend): State<D>,
     caller: Option<Extension<Caller>>,
     certificate: Option<Extension<CertificateFacts>>,
-) -> Json<StatusJson> {
-    let mut json = status_json(&backend).await;
+) -> Json<Status> {
+    let mut status = status_of(&backend).await;
     if let (Some(Extension(Caller::Remote(Subject::Client(name)))), Some(certificate)) = (caller, certificate)
-        && let Some(cluster) = &mut json.status.cluster
+        && let Some(cluster) = &mut status.cluster
         && let Some(own) = backend.read(|state| outdated_certificate(state, &name, certificate.expires, backend.wall()))
     {
         cluster.warnings.extend(own.warning.clone());
-        json.findings.insert(json.findings.partition_point(|other| other.severity >= own.severity), own);
+        status.findings.insert(status.findings.partition_point(|other| other.severity >= own.severity), own);
     }
-    Json(json)
+    Json(status)
 }
 
-/// The answer to `GET /v1/status`, for the simulation, which has no HTTP.
+/// The answer to `GET /v1/status`, without the findings about the caller.
 pub async fn status_of<D: Backend>(backend: &D) -> Status {
-    status_json(backend).await.status
-}
-
-/// The findings in that answer.
-pub async fn findings_of<D: Backend>(backend: &D) -> Vec<Finding> {
-    status_json(backend).await.findings
-}
-
-async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     let stale = backend.linearize().await.is_err();
     let local = backend.local();
     let raft = backend.raft();
@@ -67,33 +58,38 @@ async fn status_json<D: Backend>(backend: &D) -> StatusJson {
     let facts = backend.local_facts();
     let inputs = Inputs { node, wall, stale, local, facts, raft, leader, notes, waits };
     backend.read(|state| {
-        let (status, findings) = assess(state, &inputs);
-        let packages = status.packages.into_iter().map(PackageView::masked).collect();
-        let mut json = StatusJson::new(Status { packages, ..status }, findings);
-        json.networks = health::networks(state, &inputs);
+        let mut status = assess(state, &inputs);
+        status.packages = status.packages.into_iter().map(PackageView::masked).collect();
+        status.networks = health::networks(state, &inputs);
         if stale {
-            json.live.clone_from(&inputs.facts.live);
+            status.live.clone_from(&inputs.facts.live);
         }
         if let Some(leader) = &inputs.leader {
             let tolerance = tolerance(state, &inputs.local, leader);
             let name = |id: &NodeId| state.nodes.get(id).map(|node| node.name.clone());
-            json.needed_voters = Some(tolerance.needed_voters().iter().filter_map(name).collect());
+            status.needed_voters = Some(tolerance.needed_voters().iter().filter_map(name).collect());
             let risk = |id: &NodeId| Some((name(id)?, shutdown_risk(state, &tolerance, *id)?));
-            json.shutdown_risks = Some(state.nodes.keys().filter_map(risk).collect_map());
+            status.shutdown_risks = Some(state.nodes.keys().filter_map(risk).collect_map());
         }
-        json
+        status
     })
 }
 
-/// The status, whose packages are not masked, and its findings.
-pub(super) fn assess(state: &ClusterState, inputs: &Inputs) -> (Status, Vec<Finding>) {
+/// The status with its findings. Its packages are not masked.
+pub(super) fn assess(state: &ClusterState, inputs: &Inputs) -> Status {
     let views = state.packages.keys().filter_map(|name| explained_view(state, name, &inputs.notes));
     let packages: Vec<_> = views.map(|view| inputs.facts.correct(&inputs.node, view)).collect();
     let mut cluster = cluster_status(state, inputs);
     let findings = cluster.as_mut().map_or_default(|cluster| health::assess(state, inputs, cluster, &packages));
-    let local = inputs.local.clone();
-    let node = inputs.node.clone();
-    (Status { cluster, removed: None, local, node, applied: state.applied, stale: inputs.stale, packages }, findings)
+    Status {
+        cluster,
+        applied: state.applied,
+        stale: inputs.stale,
+        packages,
+        failover_off: has_kind(&findings, FindingKind::FailoverOff),
+        findings,
+        ..Status::without_cluster(inputs.node.clone(), inputs.local.clone())
+    }
 }
 
 /// Like [`explained_view`], but also marks the nodes that placement rules out, for example for lack of capacity.

@@ -32,35 +32,6 @@ pub(crate) struct TokenView {
     pub node: Option<NodeName>,
 }
 
-/// The response to `PUT /v1/cluster/clients/NAME`. It repeats the options, which an older agent would ignore.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct CertificateIssued {
-    #[serde(flatten)]
-    pub issued: ClientIssued,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<WallMillis>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replaced: bool,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
-}
-
-/// An element of `GET /v1/cluster/clients`.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct UserView {
-    #[serde(flatten)]
-    pub client: ClientView,
-    /// When the newest certificate expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires: Option<WallMillis>,
-    /// An earlier CA has signed all of the user's certificates.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub outdated: bool,
-    /// The command that renews the newest certificate, if that is outdated or has expired.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub renewal: Option<String>,
-}
-
 /// The response to `DELETE /v1/cluster/clients/NAME`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Revoked {

@@ -13,7 +13,6 @@ use crate::package::{NodeName, PackageName};
 
 /// A condition that an operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Finding {
     pub(crate) kind: FindingKind,
     /// `info` needs no action now, and is no problem for `status --check`.
@@ -111,26 +110,10 @@ pub(crate) enum FindingKind {
     Unready,
     VotersDown,
     Watchdog,
-    /// A kind that a later release has added, or a warning of an earlier one.
+    /// A kind that a later release has added.
     #[serde(other)]
     Other,
 }
-
-/// The phrases by which releases before 0.6.0 identify a warning, and whether it must begin with the phrase. Their clients read
-/// this release's warnings too, so the phrases must never be reworded.
-const PHRASES: [(FindingKind, &str, bool); 11] = [
-    (FindingKind::FailoverOff, "failover is off", true),
-    (FindingKind::VotersDown, "voters down:", false),
-    (FindingKind::NoTolerance, "cannot tolerate a failure", false),
-    (FindingKind::NoStandby, "no standby", false),
-    (FindingKind::Drained, "was drained by", false),
-    (FindingKind::Maintenance, "is in maintenance", false),
-    (FindingKind::NoLeader, "no leader is", false),
-    (FindingKind::AddressConflict, "address conflict", true),
-    (FindingKind::SplitBrain, "split-brain:", true),
-    (FindingKind::InvalidConfiguration, "is not a valid configuration", false),
-    (FindingKind::ManualTakeover, "automatic fencing is off", false),
-];
 
 impl FindingKind {
     fn severity(self) -> Severity {
@@ -217,7 +200,7 @@ impl Finding {
         warnings.iter().map(String::as_str).find(|warning| warning.starts_with(&self.cause))
     }
 
-    /// The first sentence of the cause. A cause can quote stored text or an older agent's warning, which may continue with advice.
+    /// The first sentence of the cause. A cause can quote stored text, which may continue with advice.
     pub(crate) fn summary(&self) -> &str {
         self.cause.split_once(". ").map_or(self.cause.as_str(), |(first, _)| first)
     }
@@ -300,31 +283,6 @@ impl Finding {
         }));
         all
     }
-
-    /// The findings of an agent before 0.6.0, which sends only the warnings.
-    pub(crate) fn of_older_agent(status: &Status) -> Vec<Self> {
-        let Some(cluster) = &status.cluster else { return Vec::new() };
-        let mut all = Self::evident(&status.node, status.stale, cluster, &status.packages, Self::of_view);
-        all.extend(cluster.warnings.iter().map(|warning| Self::recognize(warning)));
-        all.sort_by_key(|finding| Reverse(finding.severity));
-        all
-    }
-
-    /// Classifies the warning of an older agent by its text.
-    pub(crate) fn recognize(warning: &str) -> Self {
-        let known = PHRASES.into_iter().find(|(_, phrase, is_first)| has_phrase(warning, phrase, *is_first));
-        Self::new(known.map_or(FindingKind::Other, |(kind, ..)| kind), warning)
-    }
-
-    /// Whether older clients find their phrase in the warning.
-    pub(crate) fn is_recognizable(&self) -> bool {
-        let known = PHRASES.into_iter().find(|(kind, ..)| *kind == self.kind).zip(self.warning.as_ref());
-        known.is_none_or(|((_, phrase, is_first), warning)| has_phrase(warning, phrase, is_first))
-    }
-}
-
-fn has_phrase(warning: &str, phrase: &str, is_first: bool) -> bool {
-    if is_first { warning.starts_with(phrase) } else { warning.contains(phrase) }
 }
 
 pub(crate) fn has_kind(findings: &[Finding], kind: FindingKind) -> bool {
@@ -345,23 +303,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_warnings_of_0_3_0_are_recognized() {
-        let released = [
-            "failover is off: packages keep running without quorum",
-            "voters down: n2",
-            "one voter: the cluster cannot tolerate a failure",
-            "'web' has no standby: n2 was drained by root",
-            "n2 was drained by root",
-            "the cluster is in maintenance, set by root",
-            "no leader is known to this node",
-            "address conflict: 10.0.0.9 is up on n1",
-        ];
-        let kind = |warning| Finding::recognize(warning).kind;
-        assert_eq!(released.map(kind), PHRASES.map(|(kind, ..)| kind)[..released.len()]);
-        assert_eq!(kind("a notification could not be delivered: failover is off"), FindingKind::Other);
-    }
-
-    #[test]
     fn a_client_finds_the_warning_of_a_decoded_finding() {
         let sent = Finding::new(FindingKind::VotersDown, "voters down: n2").remedy("start n2");
         let warnings = ["n3 was drained by root".to_owned(), sent.warning.clone().unwrap()];
@@ -372,9 +313,9 @@ mod tests {
 
     #[test]
     fn the_summary_is_the_first_sentence_of_the_cause() {
-        let advised = Finding::recognize("address conflict: 10.0.0.9 is up on n1. Remove it. Then retry");
+        let advised = Finding::new(FindingKind::Other, "address conflict: 10.0.0.9 is up on n1. Remove it. Then retry");
         assert_eq!(advised.summary(), "address conflict: 10.0.0.9 is up on n1");
-        assert_eq!(Finding::recognize("voters down: n2").summary(), "voters down: n2");
+        assert_eq!(Finding::new(FindingKind::Other, "voters down: n2").summary(), "voters down: n2");
     }
 
     #[test]

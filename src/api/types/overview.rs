@@ -21,43 +21,13 @@ pub struct Overview {
     /// No leader is reachable, so this is the node's last known state.
     pub stale: bool,
     pub headline: Headline,
+    pub findings: Vec<Finding>,
     /// `None` on a node that has not received the cluster state yet.
     pub cluster: Option<ClusterStatus>,
     /// Every package, by name.
     pub packages: Vec<PackageSummary>,
-}
-
-/// [`Overview`] as it is written in JSON.
-#[derive(Debug, Serialize)]
-pub(crate) struct OverviewJson<'a> {
-    pub node: &'a NodeName,
-    pub stale: bool,
-    pub headline: &'a Headline,
-    pub findings: &'a [Finding],
-    pub cluster: &'a Option<ClusterStatus>,
-    pub packages: Vec<PackageSummaryJson<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maintenance: Vec<Scope>,
-}
-
-/// [`PackageSummary`] as it is written in JSON.
-#[derive(Debug, Serialize)]
-pub(crate) struct PackageSummaryJson<'a> {
-    #[serde(flatten)]
-    pub summary: PackageSummary,
-    /// The nodes that could take over now.
-    pub standbys: Vec<NodeName>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub in_maintenance: bool,
-    /// The eligible standbys that a failover would try last, with the reason.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub unready: BTreeMap<NodeName, String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub after: Vec<&'a PackageName>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub with: Vec<&'a PackageName>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub apart_from: Vec<&'a PackageName>,
 }
 
 /// A one-sentence summary of the cluster's health.
@@ -96,15 +66,46 @@ pub struct PackageSummary {
     pub nodes: Vec<NodeName>,
     /// The nodes that cannot run the package now, with the reason.
     pub out: BTreeMap<NodeName, String>,
+    /// The nodes that could take over now.
+    #[serde(default)]
+    pub standbys: Vec<NodeName>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_maintenance: bool,
+    /// The eligible standbys that a failover would try last, with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unready: BTreeMap<NodeName, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<PackageName>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub with: Vec<PackageName>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apart_from: Vec<PackageName>,
 }
 
 impl PackageSummary {
+    /// Without the fields that follow from other packages and from placement.
     pub fn of(view: PackageView) -> Self {
         let missed = view.is_missed();
         let nodes = view.nodes.iter().map(|node| node.name.clone()).collect();
         let out = view.nodes.into_iter().filter(|node| !node.eligible).map(|node| (node.name, node.why)).collect_map();
         let PackageView { name, state, owner, token, since, reason, .. } = view;
-        Self { name, state, missed, owner, token, since, reason, nodes, out }
+        Self {
+            name,
+            state,
+            missed,
+            owner,
+            token,
+            since,
+            reason,
+            nodes,
+            out,
+            standbys: Vec::new(),
+            in_maintenance: false,
+            unready: BTreeMap::new(),
+            after: Vec::new(),
+            with: Vec::new(),
+            apart_from: Vec::new(),
+        }
     }
 
     /// Whether the package is running and serves its clients.
@@ -118,17 +119,7 @@ const NAMED_MAX: usize = 3;
 
 impl Headline {
     /// Builds the headline. Unavailable packages take precedence over warnings and fault tolerance.
-    pub fn of(cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale: bool) -> Self {
-        let warnings = cluster.iter().flat_map(|cluster| &cluster.warnings);
-        Self::of_findings(cluster, packages, stale, &warnings.map(|it| Finding::recognize(it)).collect::<Vec<_>>())
-    }
-
-    pub(crate) fn of_findings(
-        cluster: Option<&ClusterStatus>,
-        packages: &[PackageSummary],
-        stale: bool,
-        findings: &[Finding],
-    ) -> Self {
+    pub fn of(cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale: bool, findings: &[Finding]) -> Self {
         let prefix = if has_kind(findings, FindingKind::FailoverOff) { "Failover is off. " } else { "" };
         let say = |health, sentence: String| Self { health, sentence: format!("{prefix}{sentence}") };
         let Some(cluster) = cluster else {
@@ -220,20 +211,27 @@ mod tests {
             reason: "n1 is silent".to_owned(),
             nodes: Vec::new(),
             out: BTreeMap::new(),
+            standbys: Vec::new(),
+            in_maintenance: false,
+            unready: BTreeMap::new(),
+            after: Vec::new(),
+            with: Vec::new(),
+            apart_from: Vec::new(),
         }
     }
 
     #[test]
     fn a_starting_package_is_not_called_halted() {
         let packages = [package("a", StateWord::Running, false), package("b", StateWord::Starting, false)];
-        let sentence = Headline::of(Some(&cluster(1, &[])), &packages, false).sentence;
+        let sentence = Headline::of(Some(&cluster(1, &[])), &packages, false, &[]).sentence;
         assert!(sentence.starts_with("Packages: 1 of 2 running, 1 in transition;"), "{sentence}");
     }
 
     #[test]
     fn disabled_failover_is_reported_first_with_or_without_a_leader() {
         for stale in [false, true] {
-            let headline = Headline::of(Some(&cluster(1, &["failover is off: ..."])), &[], stale);
+            let findings = [Finding::new(FindingKind::FailoverOff, "failover is off: ...")];
+            let headline = Headline::of(Some(&cluster(1, &["failover is off: ..."])), &[], stale, &findings);
             assert!(headline.sentence.starts_with("Failover is off. ") && headline.health != Health::Well);
         }
     }
@@ -242,8 +240,10 @@ mod tests {
     fn headline_reports_the_most_severe_condition() {
         let up = package("a", StateWord::Running, false);
         let down = |name| package(name, StateWord::FailingOver, true);
-        let said = |cluster, packages: &[PackageSummary], stale| {
-            let Headline { health, sentence } = Headline::of(cluster, packages, stale);
+        let said = |cluster: Option<&ClusterStatus>, packages: &[PackageSummary], stale| {
+            let warnings = cluster.iter().flat_map(|cluster| &cluster.warnings);
+            let findings: Vec<_> = warnings.map(|warning| Finding::new(FindingKind::Other, warning)).collect();
+            let Headline { health, sentence } = Headline::of(cluster, packages, stale, &findings);
             (health, sentence)
         };
         let well = cluster(1, &[]);

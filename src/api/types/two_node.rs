@@ -42,16 +42,6 @@ pub(crate) struct TwoNodeStatus {
     pub can_give_up_vote: bool,
 }
 
-/// [`FenceTest`] as it is written in JSON.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct TimedFenceTest {
-    #[serde(flatten)]
-    pub test: FenceTest,
-    /// How long the status query took; absent before 0.6.0.
-    #[serde(default)]
-    pub status_ms: Option<u64>,
-}
-
 /// An element of `GET /v1/cluster/two-node/gateways`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

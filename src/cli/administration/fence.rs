@@ -296,11 +296,9 @@ async fn view_of(client: &Client, node: &NodeName) -> Result<FenceView, Failed> 
     })
 }
 
-/// All devices of the node. An agent of 0.2.0 lacks the route, and has only the device in `view`.
+/// All devices of the node.
 async fn device_views(client: &Client, view: &FenceView) -> Result<Vec<DeviceView>, Failed> {
-    let first = view.device.iter().map(|device| LeveledDevice { level: 1, device: device.clone() });
-    let first = || first.map(|device| DeviceView { device, distrusted: false }).collect();
-    Ok(client.get_if_any(Route::FenceDevices.of(&view.node)).await?.unwrap_or_else(first))
+    client.get(Route::FenceDevices.of(&view.node)).await
 }
 
 async fn devices(client: &Client, view: &FenceView) -> Result<Vec<LeveledDevice>, Failed> {
@@ -607,8 +605,12 @@ mod tests {
     fn judged(results: &[(&str, i32, i32)], needs_status: bool) -> Result<Option<String>, String> {
         let name = |name| NodeName::new(name).unwrap();
         let ran = |code| FenceSaid::Ran { code, output: String::new() };
-        let test =
-            |&(from, monitor, status)| FenceTest { from: name(from), monitor: ran(monitor), status: ran(status) };
+        let test = |&(from, monitor, status)| FenceTest {
+            from: name(from),
+            monitor: ran(monitor),
+            status: ran(status),
+            status_ms: None,
+        };
         verdict(&name("n1"), &results.iter().map(test).collect::<Vec<_>>(), needs_status)
     }
 

@@ -192,10 +192,6 @@ async fn evacuate(client: &Client, out: &Out, force: bool) -> Result<(), Failed>
     let before: Status = client.get(Route::Status).await?;
     let target = Route::EvacuateNode.query(if force { "force=true" } else { "" });
     let mut started: WithEffects<Leaving> = client.call(target.clone(), &serde_json::json!({})).await?;
-    // An agent of an earlier release lists only the moves.
-    if started.restarting.is_empty() && started.stopping.is_empty() {
-        started.restarting = started.answer.moving.iter().map(|moving| moving.package.clone()).collect();
-    }
     let mut forced = ForcedStops::default();
     let since = before.applied;
     let moves = async {
@@ -256,17 +252,10 @@ pub(in crate::cli) async fn drain(client: &Client, out: &Out, verb: &Drain) -> R
     effects::conclude(out, result, &forced.added_to(&started))
 }
 
-/// The part of `GET /v1/status` that decides whether a node may be shut down.
-#[derive(Deserialize)]
-struct Votes {
-    /// Absent without a leader, and from agents up to 0.3.0.
-    needed_voters: Option<Vec<NodeName>>,
-}
-
 /// Prints whether the cluster can spare an empty node. Returns the warning, if there is one, for the JSON result.
 async fn advise_on_shutdown(client: &Client, out: &Out, node: &NodeName) -> Option<String> {
-    let votes = client.get::<Votes>(Route::Status).await.ok();
-    let warning = match votes.and_then(|votes| votes.needed_voters) {
+    let status = client.get::<Status>(Route::Status).await.ok();
+    let warning = match status.and_then(|status| status.needed_voters) {
         Some(needed) if needed.contains(node) => format!(
             "do not shut down {node} or restart its keeper while other nodes run packages: the cluster needs its vote \
              for quorum. Too few other voters are up and not about to shut down; see `pkgctl cluster status`"

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use clap::Parser;
 
 use crate::api::route::Route;
-use crate::api::types::credentials::{CertificateIssued, GrantRequest, Revoked, UserView};
+use crate::api::types::ClientView;
+use crate::api::types::credentials::{GrantRequest, Revoked};
 use crate::api::types::{Changed, ClientIssued, ClientRequest};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
@@ -115,7 +116,8 @@ pub(in crate::cli) async fn issue(client: &Client, out: &Out, verb: &ClusterClie
         None => String::new(),
     };
     let target = Route::IssueClient.of(name).query(&format!("replace={}{valid}", verb.replace));
-    let CertificateIssued { issued, expires, replaced, warnings } = client.call(target, &request).await?;
+    let issued: ClientIssued = client.call(target, &request).await?;
+    let ClientIssued { expires, replaced, ref warnings, .. } = issued;
     let checked = Credentials::parse(&issued.certificate, &key.pem(), &issued.authority);
     checked.map_err(|e| Failed::outcome(format!("the issued certificate is invalid: {e}")))?;
     let contents = [configuration(name, &issued), issued.certificate.clone(), key.pem(), issued.authority.clone()];
@@ -133,7 +135,7 @@ pub(in crate::cli) async fn issue(client: &Client, out: &Out, verb: &ClusterClie
     if replaced {
         out.say("the user's earlier keys and unused join tokens are now refused");
     }
-    for warning in &warnings {
+    for warning in warnings {
         out.warn(warning);
     }
     out.progress(&format!(
@@ -152,8 +154,8 @@ pub(in crate::cli) async fn issue(client: &Client, out: &Out, verb: &ClusterClie
 
 /// Fails unless the user exists, because a new one needs a role.
 async fn refuse_new_user(client: &Client, name: &ClientName) -> Result<(), Failed> {
-    let users: Vec<UserView> = client.get(Route::Clients).await?;
-    if users.iter().any(|user| user.client.name == *name) {
+    let users: Vec<ClientView> = client.get(Route::Clients).await?;
+    if users.iter().any(|user| user.name == *name) {
         return Ok(());
     }
     let guess = intended_command(name.as_str()).map_or_default(|it| format!(". Did you mean `pkgctl cluster {it}`?"));
@@ -190,9 +192,9 @@ pub async fn permit(client: &Client, out: &Out, verb: &ClusterRole) -> Result<()
     let name = &verb.name;
     let grant = granted(verb.role, &verb.packages, verb.all_packages)?;
     let changed: Changed = client.call(Route::SetClientRole.of(name), &grant).await?;
-    let users: Vec<UserView> = client.after_change().get(Route::Clients).await?;
-    let user = users.iter().find(|user| user.client.name == *name);
-    let role = user.map_or_else(|| verb.role.word().to_owned(), |user| user.client.operator.grant.to_string());
+    let users: Vec<ClientView> = client.after_change().get(Route::Clients).await?;
+    let user = users.iter().find(|user| user.name == *name);
+    let role = user.map_or_else(|| verb.role.word().to_owned(), |user| user.operator.grant.to_string());
     out.say(&format!("remote user {name} now has the role {role}, for all certificates in that name"));
     out.value(&changed);
     Ok(())
@@ -212,20 +214,20 @@ fn configuration(name: &ClientName, issued: &ClientIssued) -> String {
 
 /// `pkgctl cluster clients`.
 pub async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
-    let operators: Vec<UserView> = client.get(Route::Clients).await?;
+    let operators: Vec<ClientView> = client.get(Route::Clients).await?;
     out.value(&operators);
     if operators.is_empty() {
         out.say("no client certificates have been issued; create one with `pkgctl cluster client NAME --role ROLE`");
         return Ok(());
     }
-    let row = |UserView { client: view, expires, outdated, .. }: &UserView| {
-        let expires = if *outdated { "old CA".to_owned() } else { when(*expires) };
+    let row = |view: &ClientView| {
+        let expires = if view.outdated { "old CA".to_owned() } else { when(view.expires) };
         let revoked = view.operator.revoked.map_or_else(|| "-".to_owned(), |at| when(Some(at)));
         vec![view.name.to_string(), when(Some(view.operator.since)), revoked, view.operator.grant.to_string(), expires]
     };
     out.table(&["USER", "SINCE", "REVOKED", "ROLE", "EXPIRES"], &operators.iter().map(row).collect::<Vec<_>>());
-    for UserView { client: view, renewal, .. } in &operators {
-        if let Some(renewal) = renewal {
+    for view in &operators {
+        if let Some(renewal) = &view.renewal {
             out.say(&format!("to renew the certificate of {}, run `{renewal}`", view.name));
         }
     }

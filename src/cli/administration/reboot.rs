@@ -8,17 +8,10 @@ use crate::api::route::Route;
 use crate::api::types::Status;
 use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::cli::client::Client;
-use crate::cli::everyday::status::fetch_with;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::view::{PackageView, StateWord};
 use crate::package::NodeName;
-
-#[derive(Deserialize)]
-struct Risks {
-    /// Absent without a leader, and from agents up to 0.4.0.
-    shutdown_risks: Option<BTreeMap<NodeName, String>>,
-}
 
 /// Checks a node before it is drained.
 pub(super) async fn preflight(client: &Client, node: &NodeName) -> Result<(), Failed> {
@@ -48,12 +41,10 @@ fn configuration_risk(NodeDiagnostics { node, host, error, .. }: NodeDiagnostics
 
 /// The status, and why the cluster needs the node even if it is empty.
 async fn assess(client: &Client, node: &NodeName) -> Result<(Status, Option<String>), Failed> {
-    let (status, Risks { shutdown_risks }) = fetch_with(client).await?;
-    let risk = match shutdown_risks {
+    let status: Status = client.get(Route::Status).await?;
+    let risk = match &status.shutdown_risks {
         Some(risks) => risks.get(node).map(|why| format!("{node} cannot be shut down: {why}; see `pkgctl status`")),
-        None => Some(format!(
-            "cannot tell whether quorum depends on {node}: no leader is reachable, or the agent is too old"
-        )),
+        None => Some(format!("cannot tell whether quorum depends on {node}: no leader is reachable")),
     };
     Ok((status, risk))
 }

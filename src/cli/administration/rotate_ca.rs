@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::route::Route;
 use crate::api::types::Changed;
-use crate::api::types::credentials::{CaRotationStatus, Renewals, UserView};
+use crate::api::types::ClientView;
+use crate::api::types::credentials::{CaRotationStatus, Renewals};
 use crate::cli::client::Client;
 use crate::cli::confirm::{ask_to_continue, can_ask};
 use crate::cli::exit::Failed;
@@ -75,7 +76,7 @@ async fn begin(client: &Client, out: &Out, asks: bool) -> Result<Option<Changed>
         if status.progress.is_some() {
             return Ok(None);
         }
-        let users: Vec<UserView> = client.get(Route::Clients).await?;
+        let users: Vec<ClientView> = client.get(Route::Clients).await?;
         if let Some(warning) = lockout_warning(&users, status.replaced) {
             out.progress(&warning);
             ask_to_continue()?;
@@ -85,9 +86,9 @@ async fn begin(client: &Client, out: &Out, asks: bool) -> Result<Option<Changed>
 }
 
 /// `None` if no user has a certificate of the current CA.
-fn lockout_warning(users: &[UserView], was_replaced: bool) -> Option<String> {
-    let current = users.iter().filter(|user| user.client.operator.revoked.is_none() && !user.outdated);
-    let names: Vec<String> = current.map(|user| user.client.name.to_string()).collect();
+fn lockout_warning(users: &[ClientView], was_replaced: bool) -> Option<String> {
+    let current = users.iter().filter(|user| user.operator.revoked.is_none() && !user.outdated);
+    let names: Vec<String> = current.map(|user| user.name.to_string()).collect();
     let earlier = if was_replaced {
         "the last rotation is complete; `pkgctl cluster rotate-ca --status` shows its result\n"
     } else {
@@ -153,7 +154,6 @@ fn list(out: &Out, what: &str, names: &[impl Display]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::types::ClientView;
     use crate::engine::WallMillis;
     use crate::engine::operator::{ClientName, Grant, Operator};
 
@@ -161,8 +161,7 @@ mod tests {
     fn the_prompt_names_the_users_who_would_lose_access() {
         let user = |name: &str, revoked, outdated| {
             let operator = Operator { since: WallMillis(0), revoked, grant: Grant::default() };
-            let client = ClientView { name: ClientName::new(name).unwrap(), operator };
-            UserView { client, expires: None, outdated, renewal: None }
+            ClientView { name: ClientName::new(name).unwrap(), operator, expires: None, outdated, renewal: None }
         };
         let users =
             [user("revoked", Some(WallMillis(1)), false), user("outdated", None, true), user("alice", None, false)];

@@ -148,7 +148,7 @@ pub async fn check_on_nodes(
     text: &str,
     definition: &mut Package,
 ) -> CheckOutcome {
-    // Older agents lack this route. Any other error is reported when the change is submitted.
+    // An error is reported when the change is submitted.
     let Ok(nodes) = request_checks(client, &definition.name, Some(definition)).await else {
         return CheckOutcome::default();
     };

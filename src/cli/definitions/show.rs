@@ -6,11 +6,11 @@ use serde_json::json;
 use toml::{Table, Value};
 
 use crate::api::route::Route;
+use crate::api::types::Status;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::api::types::keep_running::StatusJson;
 use crate::api::types::{Asker, PackageDetail};
 use crate::cli::client::Client;
-use crate::cli::everyday::status::{fetch, outside};
+use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, word};
 use crate::engine::LogIndex;
@@ -156,7 +156,8 @@ impl<'f> Notes<'f> {
 
 /// Prints one line for each package.
 pub(in crate::cli) async fn list(client: &Client, out: &Out) -> Result<(), Failed> {
-    let StatusJson { status, findings, .. } = fetch(client).await?;
+    let mut status: Status = client.get(Route::Status).await?;
+    let findings = std::mem::take(&mut status.findings);
     if status.cluster.is_none() {
         return Err(Failed::rejected(outside(&status)));
     }

@@ -9,6 +9,7 @@ use super::several;
 use super::status::outside;
 use super::stop::HaltCommand;
 use crate::api::route::Route;
+use crate::api::types::PackageDetail;
 use crate::api::types::{Asker, Status, WorkedOn};
 use crate::cli::changed;
 use crate::cli::client::Client;
@@ -124,29 +125,18 @@ struct Undo {
     wanted: Vec<PackageName>,
     /// The disabled nodes of those packages, which `run` enables.
     disabled: Vec<(PackageName, NodeName)>,
-    /// The packages that may have disabled nodes, which the agent is too old to list.
-    unlisted: Vec<PackageName>,
-}
-
-/// The part of `GET /v1/packages/P` that [`Undo`] needs.
-#[derive(Deserialize)]
-struct DisabledNodes {
-    /// Absent from agents up to 0.6.0.
-    disabled_nodes: Option<Vec<NodeName>>,
 }
 
 impl Undo {
     async fn read(client: &Client, views: &[PackageView]) -> Result<Self, Failed> {
         let mut undo = Self::default();
         for view in views.iter().filter(|view| view.desired == Desired::Running) {
-            let DisabledNodes { disabled_nodes } = client.get(Route::Package.of(&view.name)).await?;
-            match disabled_nodes {
-                // `stop` has disabled every node, so the package was not meant to run.
-                Some(nodes) if nodes.len() == view.nodes.len() => continue,
-                Some(nodes) => undo.disabled.extend(nodes.into_iter().map(|node| (view.name.clone(), node))),
-                None if view.nodes.iter().all(|node| node.permitted) => {}
-                None => undo.unlisted.push(view.name.clone()),
+            let PackageDetail { disabled_nodes, .. } = client.get(Route::Package.of(&view.name)).await?;
+            // `stop` has disabled every node, so the package was not meant to run.
+            if disabled_nodes.len() == view.nodes.len() {
+                continue;
             }
+            undo.disabled.extend(disabled_nodes.into_iter().map(|node| (view.name.clone(), node)));
             undo.wanted.push(view.name.clone());
         }
         Ok(undo)
@@ -163,16 +153,6 @@ impl Undo {
         self.disabled.iter().map(|(package, node)| format!("pkgctl stop {package} --node {node}")).collect()
     }
 
-    fn warnings(&self) -> Vec<String> {
-        let warning = |package| {
-            format!(
-                "`run` also re-enables any disabled nodes of '{package}', which this agent is too old to list; see \
-                 `pkgctl status {package}` first"
-            )
-        };
-        self.unlisted.iter().map(warning).collect()
-    }
-
     fn print(&self, out: &Out) {
         let Some(run) = self.run_command() else { return };
         out.say(&format!("to start these packages again, run:\n  {run}"));
@@ -182,9 +162,6 @@ impl Undo {
                 "that also re-enables nodes that are disabled now; to disable them again, run:\n  {stops}"
             ));
         }
-        for warning in self.warnings() {
-            out.warn(&warning);
-        }
     }
 
     fn to_json(&self) -> Value {
@@ -192,7 +169,7 @@ impl Undo {
             "packages": [],
             "run_command": self.run_command(),
             "stop_commands": self.stop_commands(),
-            "warnings": self.warnings(),
+            "warnings": [],
         })
     }
 }

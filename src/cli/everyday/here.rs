@@ -133,15 +133,7 @@ mod tests {
         };
         let lease = LeaseView { session, left: Millis(900), ..LeaseView::default() };
         let local = Local { keeper_version: Some("1".to_owned()), lease, ..Local::default() };
-        let mut status = Status {
-            cluster: None,
-            removed: None,
-            local,
-            node,
-            applied: LogIndex(9),
-            stale: false,
-            packages: Vec::new(),
-        };
+        let mut status = Status { applied: LogIndex(9), ..Status::without_cluster(node, local) };
         change(&mut status, &mut view, &mut owner);
         if status.stale { without_leader(&status) } else { with_leader(&status, &view, &owner) }
     }

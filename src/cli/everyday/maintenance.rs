@@ -239,10 +239,7 @@ async fn wait_for_owners(client: &Client, out: &Out, index: LogIndex, on: bool, 
     let mut is_late = false;
     let mut announced = String::new();
     loop {
-        let Some(mode) = client.get_if_any::<KeepRunning>(Route::KeepRunning).await? else {
-            // An agent of 0.2.0 does not have the mode.
-            return Ok(());
-        };
+        let mode: KeepRunning = client.get(Route::KeepRunning).await?;
         let is_current = mode.applied >= index;
         if is_current && mode.on != on {
             let cause = if on { "has already expired or been ended" } else { "was turned on again" };

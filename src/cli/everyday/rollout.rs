@@ -62,7 +62,7 @@ pub async fn restart(client: &Client, out: &Out, verb: &Restart) -> Result<(), F
     Ok(())
 }
 
-/// A package's rollout; unsupported if the agent does not know the route.
+/// A package's rollout; the default if there is no such package.
 pub(in crate::cli) async fn status(client: &Client, name: &PackageName) -> Result<RolloutStatus, Failed> {
     Ok(client.get_if_any(Route::PackageRollout.of(name)).await?.unwrap_or_default())
 }

@@ -9,9 +9,8 @@ use serde::de::DeserializeOwned;
 use crate::api::local::LivePackage;
 use crate::api::route::{Route, Target};
 use crate::api::types::health::{Finding, FindingKind, has_kind};
-use crate::api::types::keep_running::StatusJson;
 use crate::api::types::networks::Networks;
-use crate::api::types::{ClusterStatus, PackageDetail, PackageDetailJson, Status};
+use crate::api::types::{ClusterStatus, PackageDetail, Status};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when, word};
@@ -48,14 +47,14 @@ pub async fn status(client: &Client, out: &Out, package: Option<&PackageName>) -
 }
 
 async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
-    let json = fetch(client).await?;
-    out.value(&json);
-    let StatusJson { status, findings, live, networks, .. } = json;
+    let status: Status = client.get(Route::Status).await?;
+    out.value(&status);
+    let Status { findings, live, networks, .. } = &status;
     let Some(cluster) = &status.cluster else {
         out.say(&outside(&status));
         return Ok(());
     };
-    out.say(&headline(cluster, &status, &findings, networks.as_ref()));
+    out.say(&headline(cluster, &status, findings, networks.as_ref()));
     warnings(out, cluster, status.stale);
     // Neither the table nor the warnings show an outage that has not ended yet.
     findings
@@ -69,9 +68,9 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
         return Ok(());
     }
     packages(out, &status.packages, status.stale);
-    restarts(out, &findings);
-    disabled_nodes(out, &findings);
-    live_packages(out, &status, &live);
+    restarts(out, findings);
+    disabled_nodes(out, findings);
+    live_packages(out, &status, live);
     Ok(())
 }
 
@@ -89,35 +88,6 @@ fn disabled_nodes(out: &Out, findings: &[Finding]) {
     if disabled.len() > DISABLED_SHOWN {
         out.say(&format!("info: and {} more; `pkgctl list` shows all disabled nodes", disabled.len() - DISABLED_SHOWN));
     }
-}
-
-/// The status with its findings and, if it is stale, the present state of the node's own packages.
-pub(in crate::cli) async fn fetch(client: &Client) -> Result<StatusJson, Failed> {
-    #[derive(Deserialize)]
-    struct Added {
-        findings: Option<Vec<Finding>>,
-        #[serde(default)]
-        live: Vec<LivePackage>,
-        networks: Option<Networks>,
-    }
-    let (status, Added { findings, live, networks }) = fetch_with(client).await?;
-    let findings = findings.unwrap_or_else(|| Finding::of_older_agent(&status));
-    let mut json = StatusJson::new(status, findings);
-    json.live = live;
-    json.networks = networks;
-    Ok(json)
-}
-
-/// The status, and the fields `T` of the same response, which the released type lacks.
-pub(in crate::cli) async fn fetch_with<T: DeserializeOwned>(client: &Client) -> Result<(Status, T), Failed> {
-    get_both(client, Route::Status.into()).await
-}
-
-/// Decodes one response into a released type, and into the fields that were added to it.
-async fn get_both<R: DeserializeOwned, T: DeserializeOwned>(client: &Client, target: Target) -> Result<(R, T), Failed> {
-    let json = client.get_raw(target).await?.body;
-    let unreadable = |error| Failed::outcome(format!("cannot parse the agent's status: {error}"));
-    Ok((serde_json::from_slice(&json).map_err(unreadable)?, serde_json::from_slice(&json).map_err(unreadable)?))
 }
 
 fn live_packages(out: &Out, status: &Status, live: &[LivePackage]) {
@@ -203,14 +173,7 @@ fn row(view: &PackageView) -> Vec<String> {
 }
 
 async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Failed> {
-    #[derive(Deserialize)]
-    struct Added {
-        #[serde(default)]
-        findings: Vec<Finding>,
-        disabled_nodes: Option<Vec<NodeName>>,
-    }
-    let target = Route::Package.of(package);
-    let (detail, Added { findings, disabled_nodes }): (PackageDetail, _) = match get_both(client, target).await {
+    let detail: PackageDetail = match client.get(Route::Package.of(package)).await {
         Err(failed) if failed.is_unreachable() && !out.is_json() => {
             last_known(client, out, package).await;
             return Err(failed);
@@ -218,12 +181,10 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
         answer => answer?,
     };
     let detail = PackageDetail { definition: detail.definition.masked(), ..detail };
-    let json = PackageDetailJson { detail, findings, disabled_nodes };
-    out.value(&json);
-    let PackageDetailJson { detail, findings, .. } = json;
+    out.value(&detail);
     let view = &detail.view;
     packages(out, std::slice::from_ref(view), false);
-    restarts(out, &findings);
+    restarts(out, &detail.findings);
     out.say("");
     let resources: Vec<Vec<String>> = view.resources.iter().flat_map(|resource| rows(&detail, resource)).collect();
     out.table(&["RESOURCE", "KIND", "STATE", "GUARANTEE", "DETAIL"], &resources);
@@ -248,7 +209,8 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
 
 /// Prints this node's last known state of a package, or nothing if the agent is unreachable.
 async fn last_known(client: &Client, out: &Out, package: &PackageName) {
-    let Ok(StatusJson { status, mut live, .. }) = fetch(client).await else { return };
+    let Ok(mut status) = client.get::<Status>(Route::Status).await else { return };
+    let mut live = std::mem::take(&mut status.live);
     if let Some(cluster) = &status.cluster {
         warnings(out, cluster, status.stale);
     }
@@ -267,10 +229,7 @@ fn rows(detail: &PackageDetail, view: &ResourceView) -> Vec<Vec<String>> {
     let row = |name: String, up: ResourceState, guarantee: &str, detail: &str| {
         vec![name, kind.to_owned(), up.word().to_owned(), guarantee.to_owned(), view.resource.described(detail)]
     };
-    // An agent of 0.1.0 reports no guarantee.
-    let nominal = detail.definition.guarantee(&view.resource).word();
-    let guarantee = if view.guarantee.is_empty() { nominal } else { &view.guarantee };
-    let owned = view.resource.on.is_owner().then(|| row(name.to_string(), view.state, guarantee, &view.detail));
+    let owned = view.resource.on.is_owner().then(|| row(name.to_string(), view.state, &view.guarantee, &view.detail));
     let is_everywhere = view.resource.on == On::EveryNode || view.resource.is_replicated();
     if !is_everywhere {
         return owned.into_iter().collect();

@@ -13,7 +13,7 @@ use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
 use crate::engine::WallMillis;
 use crate::engine::event::{Event, Gap, Writes};
-use crate::engine::incident::{Incident, IncidentKind, IncidentPhase, IncidentRecord, PhaseKind};
+use crate::engine::incident::{Incident, IncidentKind, IncidentPhase, PhaseKind};
 use crate::engine::view::PackageView;
 use crate::package::{Millis, NodeName, PackageName, Resource};
 
@@ -103,7 +103,7 @@ async fn warn_of_gaps(client: &Client, out: &Out, last: u64) -> Result<(), Faile
 pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(), Failed> {
     let last = u64::try_from(verb.since.as_millis()).unwrap_or(u64::MAX);
     let mut of = String::new();
-    let incidents: Vec<IncidentRecord> = match &verb.of {
+    let incidents: Vec<Incident> = match &verb.of {
         None => client.get(Route::Incidents.query(&format!("last_ms={last}"))).await?,
         Some(HistorySubject::Name(name)) => {
             let (incidents, kind) = of_name(client, Route::Incidents, last, name).await?;
@@ -121,8 +121,8 @@ pub async fn history(client: &Client, out: &Out, verb: &HistoryArgs) -> Result<(
     match &verb.of {
         Some(HistorySubject::Incident(_)) => {
             let mut each = Vec::new();
-            for record in &incidents {
-                each.push(timeline(record, &resources_of(client, &record.incident).await, output_width()).join("\n"));
+            for incident in &incidents {
+                each.push(timeline(incident, &resources_of(client, incident).await, output_width()).join("\n"));
             }
             out.say(&each.join("\n\n"));
             return Ok(());
@@ -172,16 +172,15 @@ pub(in crate::cli) async fn changes(client: &Client, out: &Out, verb: &HistoryAr
     warn_of_gaps(client, out, last).await
 }
 
-fn list(out: &Out, incidents: &[IncidentRecord]) {
-    let row = |record: &IncidentRecord| {
-        let incident = &record.incident;
+fn list(out: &Out, incidents: &[Incident]) {
+    let row = |incident: &Incident| {
         vec![
             incident.id.to_string(),
             when(Some(incident.since)),
             incident.package.to_string(),
             what(incident),
-            downtime(record),
-            match record.writes {
+            downtime(incident),
+            match incident.writes {
                 Some(writes @ (Writes::MayBeLost | Writes::Lost)) => {
                     format!("{}; {}", incident.why, describe_writes(writes))
                 }
@@ -214,10 +213,9 @@ fn what(incident: &Incident) -> String {
 }
 
 /// The downtime or, for an unfinished incident, its outcome so far.
-fn downtime(record: &IncidentRecord) -> String {
-    let incident = &record.incident;
+fn downtime(incident: &Incident) -> String {
     match (incident.away, incident.until) {
-        (Some(downtime), _) => format!("{}{}", record.qualifier(), time(downtime)),
+        (Some(downtime), _) => format!("{}{}", incident.qualifier(), time(downtime)),
         (None, None) => incident.outcome.word().to_owned(),
         (None, Some(_)) => "-".to_owned(),
     }
@@ -231,23 +229,22 @@ fn time(time: Millis) -> String {
 }
 
 /// A summary of the incident, and a bar for each phase, scaled to `width`.
-fn timeline(record: &IncidentRecord, resources: &[Resource], width: usize) -> Vec<String> {
-    let incident = &record.incident;
+fn timeline(incident: &Incident, resources: &[Resource], width: usize) -> Vec<String> {
     let total = incident.phases.iter().map(|phase| phase.began.0 + phase.took.0).max().unwrap_or(0).max(1);
     let mut lines = vec![format!("{} of package '{}'", what(incident), incident.package)];
     lines.push(format!("  when     {}", when(Some(incident.since))));
     lines.extend(wrap("  why      ", &incident.why, width));
     lines.push(format!("  by       {}", incident.by));
     let downtime = match (incident.away, incident.kind) {
-        (Some(downtime), _) => format!(", down for {}{}", record.qualifier(), time(downtime)),
+        (Some(downtime), _) => format!(", down for {}{}", incident.qualifier(), time(downtime)),
         (None, IncidentKind::Start | IncidentKind::Stop) => {
             incident.until.map_or_default(|until| format!(" after {}", since(incident, until)))
         }
         (None, _) => String::new(),
     };
     lines.push(format!("  outcome  {}{downtime}", incident.outcome.word()));
-    lines.extend(record.writes.into_iter().flat_map(|writes| wrap("  data     ", describe_writes(writes), width)));
-    if record.away_is_lower_bound {
+    lines.extend(incident.writes.into_iter().flat_map(|writes| wrap("  data     ", describe_writes(writes), width)));
+    if incident.away_is_lower_bound {
         lines.push("  note     the outage may have begun earlier; no surviving node saw its beginning".to_owned());
     }
     // Beside the bars, a long path would leave them no room.
@@ -299,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_phases_of_an_incident_are_bars_that_fit_the_terminal() {
-        let incident: IncidentRecord = serde_json::from_value(serde_json::json!({
+        let incident: Incident = serde_json::from_value(serde_json::json!({
             "id": 7, "package": "web", "kind": "failover", "from": "n1", "to": "n2", "since": 0, "until": 1500, "away": 1500,
             "outcome": "running", "why": "n1 is silent", "reason": "silent", "by": "planner@n3",
             "phases": [
@@ -317,7 +314,7 @@ mod tests {
             let bars: Vec<usize> = lines.iter().skip(6).map(bar).collect();
             assert!(bars[0] > bars[1] && bars[1] > bars[2] && bars[2] == 1 && bars[3] == 1, "{lines:#?}");
         }
-        assert_eq!(what(&incident.incident), "failover n1 → n2");
+        assert_eq!(what(&incident), "failover n1 → n2");
         assert_eq!(timeline(&incident, &[], 80)[4], "  outcome  running, down for 1500 ms");
     }
 }

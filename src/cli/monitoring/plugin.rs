@@ -7,11 +7,11 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::api::misspelt::suggestion;
+use crate::api::route::Route;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::api::types::keep_running::StatusJson;
 use crate::api::types::{ClusterStatus, Status};
 use crate::cli::client::Client;
-use crate::cli::everyday::status::{fetch, outside};
+use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::notice::Severity;
@@ -60,7 +60,7 @@ impl Problem {
 pub(in crate::cli) fn run(out: &Out, client: Result<Client, Failed>, package: Option<&PackageName>) -> ExitCode {
     let status = client.and_then(|client| {
         let runtime = crate::cli::runtime()?;
-        let status = runtime.block_on(async { timeout(ANSWER_WITHIN, fetch(&client.quiet())).await });
+        let status = runtime.block_on(async { timeout(ANSWER_WITHIN, client.quiet().get(Route::Status)).await });
         // Dropping the runtime would wait for a name lookup that hangs.
         runtime.shutdown_background();
         let late = format!("no agent has answered within {ANSWER_WITHIN:?}; check `systemctl status pkgctl-agent`");
@@ -70,11 +70,7 @@ pub(in crate::cli) fn run(out: &Out, client: Result<Client, Failed>, package: Op
 }
 
 /// Prints the result for the cluster, or for one package, and returns the exit code.
-pub(in crate::cli) fn report(
-    out: &Out,
-    answer: &Result<StatusJson, Failed>,
-    package: Option<&PackageName>,
-) -> ExitCode {
+pub(in crate::cli) fn report(out: &Out, answer: &Result<Status, Failed>, package: Option<&PackageName>) -> ExitCode {
     let mut problems = match answer {
         Ok(answer) => problems(answer, package),
         Err(failed) => vec![Problem::new(PluginState::Unknown, &failed.message)],
@@ -84,7 +80,6 @@ pub(in crate::cli) fn report(
     let counts = answer
         .as_ref()
         .ok()
-        .map(|answer| &answer.status)
         .filter(|status| !status.stale)
         .and_then(|status| Some(Counts::of(status, status.cluster.as_ref()?)));
     let summary = match (problems.first(), package, &counts) {
@@ -105,8 +100,8 @@ pub(in crate::cli) fn report(
 }
 
 /// The state of a package that has no problem.
-fn serving_state(answer: &Result<StatusJson, Failed>, package: &PackageName) -> String {
-    match answer.iter().flat_map(|answer| &answer.status.packages).find(|view| view.name == *package) {
+fn serving_state(answer: &Result<Status, Failed>, package: &PackageName) -> String {
+    match answer.iter().flat_map(|answer| &answer.packages).find(|view| view.name == *package) {
         Some(view) if view.still_serving => format!("{}, and still serves clients", view.state.word()),
         Some(_) | None => "running".to_owned(),
     }
@@ -117,7 +112,8 @@ fn one_line(text: &str) -> String {
     text.replace('|', "/").replace('\n', " ")
 }
 
-fn problems(StatusJson { status, findings, .. }: &StatusJson, only: Option<&PackageName>) -> Vec<Problem> {
+fn problems(status: &Status, only: Option<&PackageName>) -> Vec<Problem> {
+    let findings = &status.findings;
     let Some(cluster) = &status.cluster else { return vec![Problem::new(PluginState::Unknown, outside(status))] };
     let problem = |finding: &Finding| Problem::of(finding, cluster);
     let Some(name) = only else { return findings.iter().filter_map(problem).collect() };

@@ -44,13 +44,6 @@ pub struct Forecast {
     pub survives: usize,
     /// The packages that would change.
     pub packages: Vec<PackageForecast>,
-}
-
-/// A [`Forecast`] with the details that later releases have added.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Prediction {
-    #[serde(flatten)]
-    pub forecast: Forecast,
     /// The packages that would run nowhere by design: they must be apart from one with a higher priority.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outranked: Vec<PackageName>,
@@ -86,7 +79,7 @@ impl PackageForecast {
 /// # Errors
 /// The cluster would refuse the command, or there is no such node.
 pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
-    predict(state, seen, Some(supposed), by).map(|prediction| prediction.forecast)
+    predict(state, seen, Some(supposed), by)
 }
 
 /// Without a supposition, predicts the result of the changes in progress.
@@ -95,7 +88,7 @@ pub(crate) fn predict(
     seen: &Observations,
     supposed: Option<&Supposition>,
     by: &str,
-) -> Result<Prediction, Rejected> {
+) -> Result<Forecast, Rejected> {
     let mut simulation = Simulation { state: state.clone(), seen: seen.clone(), by: by.to_owned(), notes: Vec::new() };
     let mut unconfirmed = None;
     match supposed {
@@ -126,7 +119,7 @@ pub(crate) fn predict(
     }
     let stranded = packages.iter().filter(|one| one.to.is_none()).map(|one| &one.package);
     let outranked = stranded.filter(|name| is_outranked(&simulation.state, name)).cloned().collect();
-    Ok(Prediction { forecast: Forecast { majority: majority && unconfirmed.is_none(), survives, packages }, outranked })
+    Ok(Forecast { majority: majority && unconfirmed.is_none(), survives, packages, outranked })
 }
 
 fn is_outranked(state: &State, package: &PackageName) -> bool {

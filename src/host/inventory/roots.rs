@@ -119,21 +119,3 @@ pub(super) fn unit_files(unit: &str) -> Vec<PathBuf> {
     all.retain(|path| !path.ends_with(DROP_IN));
     all
 }
-
-/// The files that the checksum of release 0.6.0 covers. It omits the drop-ins that several units share.
-pub(crate) fn legacy_unit_files(unit: &str) -> Vec<PathBuf> {
-    legacy_unit_files_in(&UNIT_DIRS.map(Path::new), unit)
-}
-
-pub(super) fn legacy_unit_files_in(dirs: &[&Path], unit: &str) -> Vec<PathBuf> {
-    let template = unit.split_once('@').map(|(prefix, _)| format!("{prefix}@.service"));
-    let names = || std::iter::once(unit).chain(template.as_deref());
-    let candidates = || names().flat_map(|name| dirs.iter().map(move |dir| dir.join(name)));
-    let mut drop_ins = BTreeMap::new();
-    for entry in candidates().filter_map(|path| path.with_added_extension("d").read_dir().ok()).flatten().flatten() {
-        if entry.file_name() != DROP_IN && entry.path().extension().is_some_and(|extension| extension == "conf") {
-            drop_ins.entry(entry.file_name()).or_insert_with(|| entry.path());
-        }
-    }
-    candidates().find(|path| path.exists()).into_iter().chain(drop_ins.into_values()).collect()
-}

@@ -118,16 +118,3 @@ fn only_the_operand_of_an_interpreter_counts_as_a_program() {
         assert_eq!(roots::script_of(&command).map(String::as_str), script, "{line}");
     }
 }
-
-#[test]
-fn a_unit_consists_of_its_first_file_and_the_drop_ins_of_the_administrator() {
-    let root = tempfile::tempdir().unwrap();
-    let at = |path: &str| root.path().join(path);
-    let own = format!("etc/db@a.service.d/{DROP_IN}");
-    let used = ["etc/db@.service", "lib/db@.service.d/a.conf", "etc/db@a.service.d/b.conf"];
-    for path in used.iter().chain(&["lib/db@.service", "lib/db@a.service.d/b.conf", &own]) {
-        fs::create_dir_all(at(path).parent().unwrap()).unwrap();
-        fs::write(at(path), path).unwrap();
-    }
-    assert_eq!(roots::legacy_unit_files_in(&[&at("etc"), &at("lib")], "db@a.service"), used.map(at));
-}

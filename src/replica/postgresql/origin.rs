@@ -19,8 +19,6 @@ use crate::replica::driver::log;
 
 /// In the work directory. The log forgets the id of a stale copy.
 const ACCEPTED: &str = "accepted-copy";
-/// The notes of checks that only 0.5.0 had. After a downgrade, it would take outdated ones for evidence of damage.
-const OBSOLETE_NOTES: [&str; 3] = ["file-times", "last-changes", "tablespace-stamps"];
 
 #[derive(Default, Serialize, Deserialize)]
 struct Accepted {
@@ -43,10 +41,6 @@ pub(super) fn is_accepted(directory: &Directory) -> bool {
 pub(super) fn accept_rebuilt(directory: &Directory, rebuilt: LogIndex) -> Result<()> {
     Directory::write_marker(&directory.data, rebuilt)?;
     accept(directory)
-}
-
-pub(super) fn remove_obsolete_notes(directory: &Directory) -> Result<()> {
-    OBSOLETE_NOTES.iter().try_for_each(|name| directory.remove_note(name))
 }
 
 fn record(directory: &Directory, accepted: &Accepted) -> Result<()> {

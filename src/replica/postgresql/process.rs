@@ -83,7 +83,6 @@ impl Postgresql {
         let access = AccessRules::prepare(hba.into(), &self.access_block(orders))?;
         let directory = &self.site.directory;
         locations::remember(directory, self.site.version)?;
-        origin::remove_obsolete_notes(directory)?;
         relocation::forget(directory)?;
         numbering::clean_up_promotion(directory)?;
         match start {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::routes::findings_of;
+use pkgctl::api::routes::status_of;
 use pkgctl::engine::notice::{Choice, Severity};
 use pkgctl::engine::{LogIndex, State, Token};
 
@@ -105,7 +105,7 @@ impl Attempts<'_> {
             let Some(agent) = process.agent() else { continue };
             let query = async move {
                 let was_open = is_outage_notified(&agent.consensus.state());
-                let findings = findings_of(&agent).await;
+                let findings = status_of(&agent).await.findings;
                 (was_open && is_outage_notified(&agent.consensus.state())).then_some(findings)
             };
             let Some(findings) = process.ask(REQUEST, query).await.flatten() else { continue };

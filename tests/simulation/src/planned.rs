@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::api::routes::{findings_of, incidents_of};
+use pkgctl::api::routes::{incidents_of, status_of};
 use pkgctl::engine::notice::{Choice, Severity};
 use pkgctl::engine::placement::Barred;
 use pkgctl::engine::preflight::targets;
@@ -132,7 +132,8 @@ async fn watch_findings(
         sleep(Duration::from_nanos(chance.below(20_000_000 + (now() - begun) / 2))).await;
         let process = members::any_agent(world).ok_or("no agent runs")?;
         let agent = process.agent().ok_or("no agent runs")?;
-        let findings = process.ask(REQUEST, async move { findings_of(&agent).await }).await.ok_or("no findings")?;
+        let findings =
+            process.ask(REQUEST, async move { status_of(&agent).await.findings }).await.ok_or("no findings")?;
         for finding in findings.into_iter().filter(|finding| finding.severity > Severity::Info) {
             // The kind is public only as JSON.
             let kind = serde_json::json!(finding)["kind"].take();

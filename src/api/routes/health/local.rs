@@ -58,25 +58,14 @@ mod tests {
     use crate::engine::{SessionId, codec};
     use crate::keeper_protocol::LeaseView;
 
-    /// The lease view that older keepers send.
-    #[derive(Serialize)]
-    struct OldView {
-        session: Option<SessionId>,
-        left: Millis,
-        over: bool,
-    }
-
     fn warned(lease: LeaseView) -> bool {
         let all = findings(&State::default(), &Inputs::of_test(Local { lease, ..Local::default() }));
         all.iter().any(|finding| finding.cause.contains("clocks differ in rate by 5.0 %"))
     }
 
     #[test]
-    fn clock_skew_warns_per_rule_2_and_older_keepers_may_omit_it() {
+    fn clock_skew_warns_per_rule_2() {
         assert!(warned(LeaseView { skew_ppm: Some(-50_000), ..LeaseView::default() }));
-        let old = OldView { session: None, left: Millis(7), over: false };
-        let view: LeaseView = codec::decode(&codec::encode(&old)).unwrap();
-        assert_eq!(view, LeaseView { left: Millis(7), ..LeaseView::default() });
-        assert!(!warned(view));
+        assert!(!warned(LeaseView::default()));
     }
 }

@@ -54,7 +54,7 @@ pub(super) struct Inputs {
     pub waits: Option<String>,
 }
 
-/// Returns the findings, the most severe first, and sets the cluster's `warnings` to their released form.
+/// Returns the findings, the most severe first, and sets the cluster's `warnings` to their lines.
 pub(super) fn assess(
     state: &State,
     inputs: &Inputs,
@@ -84,7 +84,6 @@ pub(super) fn assess(
     all.extend(links::findings(state, inputs));
     all.extend(certificates::findings(state, inputs.wall));
     all.extend(inputs.facts.findings.iter().map(|finding| finding.clone().nodes([&inputs.node])));
-    debug_assert!(all.iter().all(Finding::is_recognizable), "{all:?}");
     status.warnings = all.iter().filter_map(|finding| finding.warning.clone()).collect();
 
     // One cause gives one finding. In particular, nothing advises to start a node that runs.

@@ -85,7 +85,7 @@ impl Source<'_> {
         let journal = self.journal(length, &mut gaps).await?;
         selection.needs_times |= !journal.bytes.is_empty();
 
-        let (file, offset) = self.select_from_files(length, selection, &mut gaps).await?;
+        let (file, offset) = self.select_from_files(length, selection).await?;
         gaps.extend(file.gaps);
 
         let mut entries = Collector::new(Selection { lines: None, since: None, needs_times: true });
@@ -124,12 +124,7 @@ impl Source<'_> {
     }
 
     /// Reads the file and then its rotated copies, as far back as needed. Also returns the offset of the file's end.
-    async fn select_from_files(
-        &self,
-        length: u64,
-        selection: Selection,
-        gaps: &mut Vec<String>,
-    ) -> Result<(Selected, u64), Failed> {
+    async fn select_from_files(&self, length: u64, selection: Selection) -> Result<(Selected, u64), Failed> {
         let mut collector = Collector::new(selection);
         let end = self.read_backwards(0, length, &mut collector).await?;
         for copy in 1..=u64::from(ROTATED_COPIES) {
@@ -138,42 +133,13 @@ impl Source<'_> {
             }
             let start = copy * OFFSETS_PER_FILE;
             let copy_end = self.file_from(start + OFFSETS_PER_FILE - 1).await?.next.offset;
-            if copy_end < start {
-                return self.select_from_older_agent(collector, selection, end, gaps).await;
-            }
-            if copy_end == start {
+            if copy_end <= start {
                 break;
             }
             self.read_backwards(start, copy_end, &mut collector).await?;
         }
         if self.length().await? < end {
             return Err(rotated_meanwhile());
-        }
-        Ok((collector.finish(), end))
-    }
-
-    /// An agent without offsets for rotated copies serves only what fits into one response together with the file.
-    async fn select_from_older_agent(
-        &self,
-        mut collector: Collector,
-        selection: Selection,
-        mut end: u64,
-        gaps: &mut Vec<String>,
-    ) -> Result<(Selected, u64), Failed> {
-        let tail = self.get(&format!("tail={CHUNK_MAX_BYTES}")).await?;
-        if tail.next.offset < CHUNK_MAX_BYTES {
-            if self.file_from(0).await?.bytes.starts_with(&tail.bytes) {
-                // The log has never been rotated.
-                return Ok((collector.finish(), end));
-            }
-            collector = Collector::new(selection);
-            collector.prepend(&tail.bytes, &tail.times);
-            end = tail.next.offset;
-        }
-        if !collector.is_done() {
-            gaps.push(
-                "the agent is too old to read rotated logs, so earlier lines may be missing; upgrade it".to_owned(),
-            );
         }
         Ok((collector.finish(), end))
     }
@@ -211,7 +177,7 @@ impl Source<'_> {
             return Err(Failed::outcome("the agent's response does not include the next log offset".to_owned()));
         };
         let cursor = answer.header(NEXT_CURSOR).map(str::to_owned);
-        // An older agent ignores the request for timestamps.
+        // An agent of 0.7.0 ignores the request for timestamps.
         let is_stamped = answer.header(TIMESTAMPS_HEADER).is_some();
         let (bytes, times) = if is_stamped { unstamp(&answer.body) } else { (answer.body, Vec::new()) };
         Ok(Part { bytes, times, next: Position { offset, cursor } })

@@ -33,12 +33,10 @@ fn is_outdated(survey: &Survey, finding: &Finding, probed: &[Finding]) -> bool {
     }
 }
 
-/// Adds what an older agent does not say.
+/// Decides which findings make `doctor` fail.
 fn completed(survey: &Survey, mut finding: Finding) -> Finding {
-    finding.is_problem |= finding.kind.is_problem();
     match finding.kind {
         FindingKind::Package => finding.is_problem |= finding.severity == Severity::Critical,
-        FindingKind::Stale if survey.two_node.peer.is_some() => finding.remedy = Some(RESTORE_PEER.to_owned()),
         // One cause is one problem.
         FindingKind::FailoverOff => finding.is_problem = !has_kind(&survey.findings, FindingKind::Maintenance),
         _ => {}

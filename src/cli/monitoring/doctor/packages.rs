@@ -55,8 +55,8 @@ fn standbys(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     let can_take_over = survey.two_node.on && survey.cluster.nodes.iter().all(|node| node.voter);
     // The loss of quorum is reported once, not for every package.
-    for (lost, loss) in survey.losses.iter().filter(|(_, loss)| loss.forecast.majority || can_take_over) {
-        for stranded in loss.forecast.packages.iter().filter(|package| package.to.is_none()) {
+    for (lost, loss) in survey.losses.iter().filter(|(_, loss)| loss.majority || can_take_over) {
+        for stranded in loss.packages.iter().filter(|package| package.to.is_none()) {
             let name = &stranded.package;
             if needs_operator(survey, name) {
                 continue;

@@ -2,8 +2,8 @@
 
 use super::list;
 use super::survey::{Survey, active};
+use crate::api::types::FenceTest;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::api::types::two_node::TimedFenceTest;
 use crate::engine::fence::call::FenceSaid;
 use crate::engine::output::quoted;
 use crate::engine::placement::readiness::{Cause, ReadinessView, Verdict};
@@ -74,9 +74,9 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
 }
 
 /// A device works if another node can read the power status, which is exit code 0 for on and 2 for off.
-fn fence_device(survey: &Survey, node: &NodeName, tests: &[TimedFenceTest]) -> Option<Finding> {
+fn fence_device(survey: &Survey, node: &NodeName, tests: &[FenceTest]) -> Option<Finding> {
     let mut errors = Vec::new();
-    for TimedFenceTest { test, .. } in tests.iter().filter(|one| one.test.from != *node) {
+    for test in tests.iter().filter(|one| one.from != *node) {
         let why = match &test.status {
             FenceSaid::Ran { code: 0, .. } => return None,
             FenceSaid::Ran { code: 2, .. } if survey.is_down(node) => return None,

@@ -8,16 +8,16 @@ use serde::de::DeserializeOwned;
 use super::list;
 use super::readiness::untried;
 use crate::api::route::{Route, Target};
+use crate::api::types::FenceTest;
 use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::api::types::keep_running::StatusJson;
-use crate::api::types::two_node::{GatewayTest, TimedFenceTest, TwoNodeStatus};
+use crate::api::types::two_node::{GatewayTest, TwoNodeStatus};
 use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, PackageDetail, Status};
 use crate::cli::client::Client;
-use crate::cli::everyday::status::{fetch, outside};
+use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::engine::drift::{self, FileReport, FileTree};
-use crate::engine::forecast::Prediction;
+use crate::engine::forecast::Forecast;
 use crate::engine::placement::readiness::ReadinessView;
 use crate::engine::replication::ReplicaView;
 use crate::engine::state::Desired;
@@ -39,7 +39,7 @@ pub(super) struct Survey {
     /// This and the following results need a leader, and are empty without one.
     pub fences: Vec<FenceView>,
     /// The effect of losing each node that owns a package.
-    pub losses: BTreeMap<NodeName, Prediction>,
+    pub losses: BTreeMap<NodeName, Forecast>,
     /// The live check of each package that should be running.
     pub checks: BTreeMap<PackageName, Vec<Examined>>,
     /// The `apart_from` setting of each package that should be running.
@@ -51,7 +51,7 @@ pub(super) struct Survey {
     /// For each package, a standby that it has never run on and that the planner would move it to.
     pub test_moves: BTreeMap<PackageName, NodeName>,
     /// The results of `pkgctl fence test` for each node with a device.
-    pub fence_tests: BTreeMap<NodeName, Vec<TimedFenceTest>>,
+    pub fence_tests: BTreeMap<NodeName, Vec<FenceTest>>,
     /// Queries that failed.
     pub gaps: Vec<Finding>,
 }
@@ -59,13 +59,14 @@ pub(super) struct Survey {
 impl Survey {
     /// Fails only if there is no cluster to examine.
     pub(super) async fn take(client: &Client, logs: bool) -> Result<Self, Box<Finding>> {
-        let StatusJson { status, findings, .. } = fetch(client).await.map_err(|failed| {
+        let status: Status = client.get(Route::Status).await.map_err(|failed| {
             Finding::problem(
                 FindingKind::NoAgent,
                 failed.message,
                 "start the agent, or run `pkgctl doctor` on another node",
             )
         })?;
+        let findings = status.findings.clone();
         let cluster = status.cluster.clone();
         let cluster =
             cluster.ok_or_else(|| Finding::problem(FindingKind::NoCluster, "there is no cluster", outside(&status)))?;
@@ -142,20 +143,12 @@ impl Survey {
 
 async fn diagnose(client: &Client, logs: bool, gaps: &mut Gaps) -> (Vec<NodeDiagnostics>, FileReport) {
     let target = Route::Diagnostics.query(&format!("logs={logs}&files=false"));
-    let (mut nodes, files): (Vec<NodeDiagnostics>, _) =
-        futures::join!(get(client, target, "the nodes", gaps), client.get_if_any(Route::FileReport));
-    // An agent older than 0.7.0 sends checksums instead, which must not reach the report.
-    let mut trees = BTreeMap::new();
-    for NodeDiagnostics { node, host, .. } in &mut nodes {
-        if let Some(host) = host {
-            trees.insert(node.clone(), FileTree::of_checksums(std::mem::take(&mut host.files)));
-        }
-    }
+    let (nodes, files) = futures::join!(get(client, target, "the nodes", gaps), client.get(Route::FileReport));
     let files = files.unwrap_or_else(|failed| {
         gaps.add("the nodes' files", &failed);
-        None
+        FileReport::default()
     });
-    (nodes, files.unwrap_or_else(|| drift::compare(&trees)))
+    (nodes, files)
 }
 
 async fn test_moves(client: &Client, status: &Status, verdicts: &[ReadinessView]) -> BTreeMap<PackageName, NodeName> {
@@ -163,8 +156,8 @@ async fn test_moves(client: &Client, status: &Status, verdicts: &[ReadinessView]
     for ReadinessView { package, node, .. } in active(status).flat_map(|view| untried(view, verdicts)) {
         // The planner refuses a move that the command would refuse.
         if !moves.contains_key(package)
-            && let Ok(plan) = client.get::<Prediction>(Route::Plan.query(&format!("move={package}&node={node}"))).await
-            && plan.forecast.packages.iter().any(|one| one.package == *package && one.to.as_ref() == Some(node))
+            && let Ok(plan) = client.get::<Forecast>(Route::Plan.query(&format!("move={package}&node={node}"))).await
+            && plan.packages.iter().any(|one| one.package == *package && one.to.as_ref() == Some(node))
         {
             moves.insert(package.clone(), node.clone());
         }
@@ -172,11 +165,7 @@ async fn test_moves(client: &Client, status: &Status, verdicts: &[ReadinessView]
     moves
 }
 
-async fn test_fences(
-    client: &Client,
-    fences: &[FenceView],
-    gaps: &mut Gaps,
-) -> BTreeMap<NodeName, Vec<TimedFenceTest>> {
+async fn test_fences(client: &Client, fences: &[FenceView], gaps: &mut Gaps) -> BTreeMap<NodeName, Vec<FenceTest>> {
     let mut tests = BTreeMap::new();
     // One at a time, because several nodes can share a device that permits few sessions.
     for node in fences.iter().filter(|fence| fence.device.is_some()).map(|fence| &fence.node) {

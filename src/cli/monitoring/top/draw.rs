@@ -222,9 +222,8 @@ fn package(Detail { view, past }: &Detail, now: WallMillis) -> Vec<Line<'static>
         text.push(Line::from(format!("{} {:<16} {why}", at + 1, node.name.as_str())));
     }
     text.push(Line::default());
-    for record in past.iter().rev().take(PAST_MAX) {
-        let one = &record.incident;
-        let downtime = one.away.map(|away| format!("downtime {}{} ms", record.qualifier(), away.0));
+    for one in past.iter().rev().take(PAST_MAX) {
+        let downtime = one.away.map(|away| format!("downtime {}{} ms", one.qualifier(), away.0));
         let away = downtime.unwrap_or_else(|| one.outcome.word().to_owned());
         text.push(Line::from(format!(
             "  {:<9} {:>7} ago  {away}: {}",

@@ -27,7 +27,7 @@ use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::WallMillis;
 use crate::engine::forecast::Forecast;
-use crate::engine::incident::IncidentRecord;
+use crate::engine::incident::Incident;
 use crate::engine::outcome::Outcome;
 use crate::engine::view::PackageView;
 use crate::net::http::Call;
@@ -144,8 +144,7 @@ async fn follow(client: &Client, tag: String) -> Update {
 
 async fn fetch_detail(client: &Client, name: PackageName) -> Update {
     let view = client.get::<PackageView>(Route::PackageView.of(&name)).await;
-    let past =
-        client.get::<Vec<IncidentRecord>>(Route::Incidents.query(&format!("package={name}&last_ms={PAST_MS}"))).await;
+    let past = client.get::<Vec<Incident>>(Route::Incidents.query(&format!("package={name}&last_ms={PAST_MS}"))).await;
     match view {
         Ok(view) => Update::Package(Detail { view, past: past.unwrap_or_default() }),
         Err(failed) => Update::Message(failed.message),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::api::route::{Route, Target};
 use crate::api::types::overview::{Overview, PackageSummary};
 use crate::engine::forecast::Forecast;
-use crate::engine::incident::IncidentRecord;
+use crate::engine::incident::Incident;
 use crate::engine::view::PackageView;
 use crate::package::{NodeName, PackageName};
 
@@ -88,7 +88,7 @@ impl Action {
 pub struct Detail {
     pub view: PackageView,
     /// Oldest first.
-    pub past: Vec<IncidentRecord>,
+    pub past: Vec<Incident>,
 }
 
 /// The result of a request to the agent.

@@ -29,7 +29,7 @@ pub struct FileTree {
     pub(crate) root: String,
     /// It comes from `compare_files`.
     pub(crate) is_listed: bool,
-    /// The packages that use it. Empty if the node runs an older release.
+    /// The packages that use it.
     pub(crate) packages: BTreeSet<PackageName>,
     /// By printable path, including the root.
     pub(crate) entries: BTreeMap<String, FileEntry>,
@@ -126,25 +126,6 @@ pub(crate) struct FileGap {
     pub cause: GapCause,
 }
 
-/// What releases before 0.7.0 report in place of a file's checksum.
-pub(crate) const NO_CHECKSUM: &str = "missing";
-
-impl FileTree {
-    /// Converts the checksums that nodes exchange until every member can list its files.
-    pub(crate) fn of_checksums(checksums: BTreeMap<String, String>) -> Vec<Self> {
-        let tree = |(root, digest): (String, String)| {
-            let entry = if digest == NO_CHECKSUM {
-                FileEntry::Missing
-            } else {
-                FileEntry::File { digest, modified: None, is_partial: false }
-            };
-            let entries = BTreeMap::from([(root.clone(), entry)]);
-            Self { root, is_listed: false, packages: BTreeSet::new(), entries }
-        };
-        checksums.into_iter().map(tree).collect()
-    }
-}
-
 impl FileReport {
     /// For each path that differs, a label that is equal on the nodes that agree with `node`.
     pub(crate) fn labels(&self, node: &NodeName) -> BTreeMap<String, String> {
@@ -152,7 +133,7 @@ impl FileReport {
         for FileDifference { path, versions } in &self.differences {
             let Some(index) = versions.iter().position(|version| version.nodes.contains(node)) else { continue };
             let is_missing = versions[index].state == FileState::Missing;
-            let label = if is_missing { NO_CHECKSUM.to_owned() } else { format!("version {}", index + 1) };
+            let label = if is_missing { "missing".to_owned() } else { format!("version {}", index + 1) };
             labels.insert(path.clone(), label);
         }
         labels

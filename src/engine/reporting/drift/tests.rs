@@ -75,12 +75,3 @@ fn a_listed_path_that_no_node_has_is_a_gap() {
     let absent = tree("p", &[("", FileEntry::Missing)]);
     assert_eq!(report(&[absent.clone(), absent]).gaps.first().unwrap().cause, GapCause::Nowhere);
 }
-
-#[test]
-fn the_checksums_of_older_releases_are_compared_too() {
-    let of = |checksum: &str| FileTree::of_checksums([("/x".to_owned(), checksum.to_owned())].into()).remove(0);
-    assert_eq!(report(&[of("missing"), of("missing")]), FileReport::default());
-    let found = report(&[of("1 bytes, CRC 00000001"), of("1 bytes, CRC 00000002")]);
-    assert_eq!(paths(&found), ["/x"]);
-    assert!(!format!("{found:?}").contains("CRC"));
-}

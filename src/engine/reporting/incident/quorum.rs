@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use itertools::Itertools;
 
-use super::{IncidentPhase, IncidentRecord, PhaseKind, SESSION_ENDS_WITHIN_MS};
+use super::{IncidentPhase, PhaseKind, SESSION_ENDS_WITHIN_MS};
 use crate::engine::event::{Detail, Event, EventKind};
+use crate::engine::incident::Incident;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName};
 
@@ -65,18 +66,17 @@ impl QuorumLosses {
     }
 
     /// Corrects an incident whose downtime began with a loss of quorum.
-    pub(super) fn explain(&self, record: &mut IncidentRecord) {
-        let Some(lost) = record.owner_loss.take() else { return };
+    pub(super) fn explain(&self, incident: &mut Incident) {
+        let Some(lost) = incident.owner_loss.take() else { return };
         let dated = |report| Some((report, Report::began(report, &lost)?));
         let Some((report, began)) = self.reports.iter().find_map(dated) else { return };
-        let was_unknown = record.away_is_lower_bound;
-        let incident = &mut record.incident;
+        let was_unknown = incident.away_is_lower_bound;
         if let Some((away, until)) = incident.away.as_mut().zip(incident.until) {
             let since_loss = until.0.saturating_sub(began.0);
             // Otherwise the package was down before the loss.
             if since_loss >= away.0 {
                 away.0 = since_loss;
-                record.away_is_lower_bound = false;
+                incident.away_is_lower_bound = false;
             }
         }
         if incident.id != lost.index {

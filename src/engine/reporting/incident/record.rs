@@ -40,13 +40,6 @@ pub struct Incident {
     /// The number of phases dropped from the middle of the list, after many retries.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub left_out: u32,
-}
-
-/// An [`Incident`] with the fields that the released type lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IncidentRecord {
-    #[serde(flatten)]
-    pub incident: Incident,
     /// The outage may have begun earlier. Nothing is recorded without quorum, and a restarted keeper has forgotten the heartbeats.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub away_is_lower_bound: bool,
@@ -58,13 +51,7 @@ pub(crate) struct IncidentRecord {
     pub(super) owner_loss: Option<OwnerLoss>,
 }
 
-impl From<Incident> for IncidentRecord {
-    fn from(incident: Incident) -> Self {
-        Self { incident, away_is_lower_bound: false, writes: None, owner_loss: None }
-    }
-}
-
-impl IncidentRecord {
+impl Incident {
     /// The words that precede the downtime.
     pub(crate) fn qualifier(&self) -> &'static str {
         if self.away_is_lower_bound { "at least " } else { "" }

@@ -2,9 +2,12 @@
 
 use super::*;
 use crate::engine::LogIndex;
+use crate::engine::WallMillis;
+use crate::engine::event::{Detail, ResourceStep, StepEnd, Timeline, Writes};
 use crate::engine::event::{Gap, QuorumLoss};
 use crate::engine::marker::Marker;
 use crate::engine::reason::Reason;
+use crate::package::{Millis, NodeName, ResourceName};
 
 /// Parses `time kind node: steps`, where each step is `name end ago took`.
 fn event(line: &str) -> Event {
@@ -251,10 +254,10 @@ fn an_every_node_failure_without_steps_is_downtime() {
 }
 
 /// The incidents after the first start.
-fn records(events: impl IntoIterator<Item = Event>) -> Vec<IncidentRecord> {
+fn records(events: impl IntoIterator<Item = Event>) -> Vec<Incident> {
     let mut incidents = Incidents::default();
     RUNS.map(event).into_iter().chain(events).for_each(|event| incidents.read(&event));
-    incidents.into_records().split_off(1)
+    incidents.finish().split_off(1)
 }
 
 fn of_cluster(line: &str, detail: Option<Detail>) -> Event {
@@ -279,11 +282,11 @@ fn an_outage_without_quorum_begins_when_a_survivor_saw_it_whenever_that_is_repor
             // A later crash has its own cause.
             events.extend(["55000 taken_over n2", "55100 running n2: app up 0 10"].map(event));
             let [outage, crash] = &records(events)[..] else { panic!("not two incidents") };
-            let incident = &outage.incident;
+            let incident = outage;
             assert_eq!((incident.since.0, incident.away), (since, Some(Millis(50_300 - since))));
             assert_eq!(incident.why, format!("quorum was lost: {survivor} could not reach {}", unreachable.join(", ")));
             assert!(!outage.away_is_lower_bound && incident.reason == "quorum_lost");
-            assert_eq!(crash.incident.away, Some(Millis(1500)));
+            assert_eq!(crash.away, Some(Millis(1500)));
         }
     }
 }
@@ -293,14 +296,14 @@ fn a_node_that_was_only_isolated_explains_no_failover() {
     let expired = Event { timeline: Some(Timeline::default()), ..of_cluster("11600 expired n3", None) };
     let crash = ["30000 taken_over n2", "30100 running n2: app up 0 10"].map(event);
     let all = records([&[expired][..], &crash, &[quorum_report("n3", ["n1", "n2"])]].concat());
-    assert_eq!((all[0].incident.away, all[0].incident.why.as_str()), (Some(Millis(1500)), "taken_over because"));
+    assert_eq!((all[0].away, all[0].why.as_str()), (Some(Millis(1500)), "taken_over because"));
 }
 
 #[test]
 fn a_failover_names_the_failure_that_decided_it() {
     let events =
         ["3000 report n1: app failed 0 0", "4000 failed n1", "4010 assigned n2", "4100 running n2: app up 0 5"];
-    assert_eq!(records(events.map(event))[0].incident.why, "failed because; before that: report because");
+    assert_eq!(records(events.map(event))[0].why, "failed because; before that: report because");
 }
 
 #[test]
@@ -333,7 +336,7 @@ fn a_planned_restart_of_every_node_resources_is_one_restart() {
         event("6060 running n2: ip up 0 20"),
         event("7000 well n1"),
     ]);
-    let [IncidentRecord { incident, away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
+    let [incident @ Incident { away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
     assert_eq!(
         (incident.kind, incident.reason.as_str(), incident.away),
         (IncidentKind::Restart, "asked", Some(Millis(35)))
@@ -350,7 +353,7 @@ fn downtime_lasts_until_the_new_owner_is_healthy() {
 fn no_incident_spans_a_gap_in_the_history() {
     let gap = Event::gap(LogIndex(6000), Gap { since: None, until: WallMillis(90_000) }, "");
     let all = records([event("5000 taken_over n2"), gap, event("90000 running n1: app up 0 5")]);
-    assert_eq!((all.len(), all[0].incident.outcome, all[0].incident.away), (1, IncidentOutcome::Interrupted, None));
+    assert_eq!((all.len(), all[0].outcome, all[0].away), (1, IncidentOutcome::Interrupted, None));
 }
 
 #[test]
@@ -375,15 +378,15 @@ fn batches_give_the_same_incidents_in_order_and_hold_few_of_them() {
         streamed.extend(batched.read_batch(batch, |_| true));
         assert!(batched.over.len() < 4000);
     }
-    streamed.extend(batched.into_records());
-    assert!(streamed.len() > 19_000 && streamed == whole.into_records());
+    streamed.extend(batched.finish());
+    assert!(streamed.len() > 19_000 && streamed == whole.finish());
 }
 
 #[test]
 fn the_early_report_of_a_rebooted_owner_belongs_to_the_outage_without_quorum() {
     let returns = ["49000 ill n1", "50000 unowned n1", "50010 assigned n2", "50300 running n2: app up 0 10"].map(event);
     let all = records([&returns[..], &[quorum_report("n3", ["n1", "n2"])]].concat());
-    let [IncidentRecord { incident, away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
+    let [incident @ Incident { away_is_lower_bound: false, .. }] = &all[..] else { panic!("{all:?}") };
     assert_eq!((incident.reason.as_str(), incident.away), ("quorum_lost", Some(Millis(40_300))));
 }
 
@@ -394,6 +397,6 @@ fn the_survivor_of_a_pair_dates_only_the_outages_of_its_peer() {
         let loss =
             QuorumLoss { unheard_for: Millis(41_000), unleased_for: None, unreachable: vec![peer.parse().unwrap()] };
         let report = of_cluster(&format!("51000 quorum_outage {survivor}"), Some(Detail::QuorumLoss(loss)));
-        assert_eq!(records([&returns[..], &[report]].concat())[0].incident.away, Some(Millis(away)));
+        assert_eq!(records([&returns[..], &[report]].concat())[0].away, Some(Millis(away)));
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use futures::future::join_all;
 use pkgctl::api::backend::Backend;
-use pkgctl::api::routes::{findings_of, status_of};
+use pkgctl::api::routes::status_of;
 use pkgctl::engine::dependencies::is_halted_with;
 use pkgctl::engine::event::Event;
 use pkgctl::engine::notice::{Choice, Severity};
@@ -105,7 +105,8 @@ async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> 
     let agent = process.agent()?;
     let of_package = Scan { packages: Packages::One(package.clone()), ..Scan::default() };
     let query = async move {
-        let (status, findings) = futures::join!(status_of(&agent), findings_of(&agent));
+        let (status, again) = futures::join!(status_of(&agent), status_of(&agent));
+        let findings = again.findings;
         let events = agent.history(of_package).try_concat().await;
         (status, findings, events, agent.consensus.state())
     };
