@@ -1,19 +1,13 @@
 //! Size-limited reading of user-supplied files and standard input.
 //!
 //! The limit keeps a mistake such as passing `/dev/zero` from exhausting memory and costing the node its lease.
-//!
-//! - [`encoding`]: detects and decodes text encodings.
-
-pub mod encoding;
 
 use std::fs::File;
-use std::io::{self, BufRead, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-pub use encoding::text;
-
-/// Bytes per ASCII character in the widest encoding, UTF-32.
-const ASCII_BYTES_MAX: usize = 4;
+/// Bytes per ASCII character in the widest encoding, UTF-16.
+const ASCII_BYTES_MAX: usize = 2;
 
 /// The maximum size of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +75,10 @@ pub fn read_file(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
     read_open(&File::open(path)?, limit)
 }
 
-/// Reads a text file and converts it to UTF-8 with line feeds ([`encoding`]). The limit applies to the converted text.
+/// Reads a file of UTF-8, or of UTF-16 with a byte order mark, and converts CR LF to LF. The limit applies to the converted text.
 ///
 /// # Errors
-/// As [`read`], and as [`text`].
+/// As [`read`], and if the file is in another encoding.
 pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
     read_open_text(&File::open(path)?, limit)
 }
@@ -94,39 +88,33 @@ pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
 /// # Errors
 /// As [`read_text`].
 pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
-    let found = file.metadata()?;
-    let size = found.is_file().then_some(found.len());
-    let text = text(read_up_to(limit.bytes * ASCII_BYTES_MAX, file, limit, size)?)?;
-    if text.len() > limit.bytes { Err(TooLarge { limit, size: Some(text.len() as u64) }.into()) } else { Ok(text) }
+    match decode(file, limit)? {
+        (text, false) => Ok(text),
+        // The message never quotes the file, which may hold a secret.
+        (_, true) => Err(io::Error::new(ErrorKind::InvalidData, "the file is not UTF-8 text; save it as UTF-8")),
+    }
 }
 
-/// Reads the next line, with its terminator converted to a line feed, or `None` at the end. An overlong line occupies
-/// at most the limit plus one buffer.
+/// Like [`read_open_text`], but replaces malformed bytes with U+FFFD.
 ///
 /// # Errors
 /// As [`read`].
-pub fn line(from: &mut impl BufRead, limit: Limit) -> io::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    loop {
-        let buffered = from.fill_buf()?;
-        let end = buffered.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-        let taken = end.unwrap_or(buffered.len());
-        let is_return = end.is_some_and(|at| buffered[at] == b'\r');
-        line.extend_from_slice(&buffered[..taken]);
-        from.consume(taken + usize::from(end.is_some()));
-        if end.is_some() {
-            line.push(b'\n');
-        }
-        if is_return && from.fill_buf()?.first() == Some(&b'\n') {
-            from.consume(1);
-        }
-        if line.len() > limit.bytes {
-            return Err(TooLarge { limit, size: None }.into());
-        }
-        if end.is_some() || taken == 0 {
-            return Ok((!line.is_empty()).then_some(line));
-        }
+pub fn read_open_lossy(file: &File, limit: Limit) -> io::Result<String> {
+    Ok(decode(file, limit)?.0)
+}
+
+/// The text, and whether any bytes were malformed.
+fn decode(file: &File, limit: Limit) -> io::Result<(String, bool)> {
+    let found = file.metadata()?;
+    let size = found.is_file().then_some(found.len());
+    // One more character for the byte order mark.
+    let bytes = read_up_to((limit.bytes + 1) * ASCII_BYTES_MAX, file, limit, size)?;
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    let text = text.replace("\r\n", "\n");
+    if text.len() > limit.bytes {
+        return Err(TooLarge { limit, size: Some(text.len() as u64) }.into());
     }
+    Ok((text, is_malformed))
 }
 
 /// `size` comes from the file's metadata; reading may yield more.
@@ -186,17 +174,6 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_read_one_by_one_and_a_long_one_is_refused() {
-        let few = Limit { of: "a line", bytes: 4 };
-        let mut from = &b"one\ntwo\nlonger\n"[..];
-        assert_eq!(line(&mut from, few).unwrap().unwrap(), b"one\n");
-        assert_eq!(line(&mut from, few).unwrap().unwrap(), b"two\n");
-        assert_eq!(line(&mut from, few).unwrap_err().kind(), ErrorKind::FileTooLarge);
-        assert_eq!(line(&mut &b""[..], few).unwrap(), None);
-        assert_eq!(line(&mut &b"end"[..], few).unwrap().unwrap(), b"end");
-    }
-
-    #[test]
     fn limits_are_formatted_in_the_largest_exact_unit() {
         let message = [256 << 20, 192 << 10, 1 << 20, 1000, 1025].map(in_units);
         assert_eq!(message, ["256 MiB", "192 KiB", "1 MiB", "1000 bytes", "1025 bytes"]);
@@ -206,26 +183,30 @@ mod tests {
     fn the_limit_applies_to_the_decoded_text() {
         let few = Limit { of: "the file", bytes: 10 };
         let file = tempfile::NamedTempFile::new().unwrap();
-        let wide = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        std::fs::write(file.path(), wide("0123456789")).unwrap();
+        std::fs::write(file.path(), utf16("0123456789", u16::to_le_bytes)).unwrap();
         assert_eq!(read_text(file.path(), few).unwrap(), "0123456789");
-        std::fs::write(file.path(), wide("0123456789a")).unwrap();
+        std::fs::write(file.path(), "0123456789a").unwrap();
         let message = read_text(file.path(), few).unwrap_err();
         assert_eq!(message.to_string(), "the file has 11 bytes; the maximum is 10 (10 bytes)");
         assert_eq!(read_text(Path::new("/dev/zero"), few).unwrap_err().kind(), ErrorKind::FileTooLarge);
     }
 
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect()
+    }
+
     #[test]
-    fn every_kind_of_line_end_ends_a_line() {
-        let few = Limit { of: "a line", bytes: 4 };
-        for from in ["one\ntwo\n\nx", "one\r\ntwo\r\n\r\nx", "one\rtwo\r\rx"] {
-            // The small buffer splits CR from LF.
-            let mut from = io::BufReader::with_capacity(4, from.as_bytes());
-            let mut lines = Vec::new();
-            while let Some(one) = line(&mut from, few).unwrap() {
-                lines.push(String::from_utf8(one).unwrap());
-            }
-            assert_eq!(lines, ["one\n", "two\n", "\n", "x"]);
+    fn text_is_read_as_editors_save_it_and_other_encodings_are_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| std::fs::write(file.path(), bytes).and_then(|()| read_text(file.path(), LIMIT));
+        let text = "a = 'é😀'\nb = 1\n";
+        let windows = text.replace('\n', "\r\n");
+        let marked = format!("\u{feff}{windows}");
+        for bytes in [text.into(), marked.into(), utf16(&windows, u16::to_le_bytes), utf16(text, u16::to_be_bytes)] {
+            assert_eq!(read(&bytes).unwrap(), text);
+        }
+        for bytes in [&b"a = 'Caf\xe9'"[..], b"\xff\xfea\0b"] {
+            assert_eq!(read(bytes).unwrap_err().to_string(), "the file is not UTF-8 text; save it as UTF-8");
         }
     }
 }

@@ -6,6 +6,8 @@ use std::io::{IsTerminal, Write};
 use anstyle::Style;
 use unicode_width::UnicodeWidthStr;
 
+use crate::display_control::is_display_control;
+
 /// Prints a table to standard output. Write errors are ignored, because the exit code reports the command's result.
 pub fn print_table(head: &[&str], rows: &[Vec<String>]) {
     let bold = if std::io::stdout().is_terminal() { Style::new().bold() } else { Style::new() };
@@ -28,16 +30,13 @@ pub(crate) fn lines(head: &[&str], rows: &[Vec<String>]) -> Vec<String> {
 /// Makes untrusted text safe for a terminal. ASCII control characters are shown in caret notation, such as `^[`. Other control
 /// characters, including those that change the writing direction, become spaces.
 pub fn readable(text: &str) -> Cow<'_, str> {
-    let changes_direction =
-        |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let is_unsafe = |letter: char| (letter.is_control() && !matches!(letter, '\n' | '\t')) || changes_direction(letter);
-    if !text.contains(is_unsafe) {
+    if !text.contains(is_display_control) {
         return Cow::Borrowed(text);
     }
     let mut plain = String::with_capacity(text.len());
     for letter in text.chars() {
         match letter {
-            letter if !is_unsafe(letter) => plain.push(letter),
+            letter if !is_display_control(letter) => plain.push(letter),
             '\0'..' ' => plain.extend(['^', char::from(letter as u8 + b'@')]),
             '\u{7f}' => plain.push_str("^?"),
             _ => plain.push(' '),

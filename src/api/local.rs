@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::types::health::{Finding, FindingKind};
+use super::types::health::Finding;
 use crate::engine::placement::Barred;
 use crate::engine::state::ResourceReport;
 use crate::engine::view::{PackageView, StateWord};

@@ -67,8 +67,7 @@ fn had_effect(body: &[u8]) -> bool {
 /// Adds the result to a JSON object. Where `changed` already is a list or a count, the key is `any_changed`.
 pub(super) fn annotate(json: String, changed: Option<bool>) -> String {
     let Some(changed) = changed else { return json };
-    let (Ok(Value::Object(object)), Some(open)) = (serde_json::from_slice(json.as_bytes()), json.strip_suffix('}'))
-    else {
+    let (Ok(Value::Object(object)), Some(open)) = (serde_json::from_str(&json), json.strip_suffix('}')) else {
         return json;
     };
     let key = match object.get("changed") {

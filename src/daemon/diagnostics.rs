@@ -1,11 +1,9 @@
 //! Reads this host's disk space, settings and daemon logs for `pkgctl doctor`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::OpenOptions;
-use std::io::{self, Read};
+use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +18,7 @@ use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::blocking;
 use crate::config::{Config, Places};
-use crate::host::inventory::roots::{self, Source};
 use crate::host::secrets;
-use crate::maps::CollectMap;
-use crate::package::Package;
 
 /// The limit for each part of the report. Any file can be on a filesystem that does not respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,10 +32,7 @@ pub(super) async fn collect(
 ) -> HostDiagnostics {
     let dirs = [places.state_dir(), places.log_dir()];
     let (free_bytes, settings, logs) = tokio::join!(
-        read_with_timeout("the free disk space", move || Ok(dirs
-            .iter()
-            .filter_map(|dir| free_bytes(dir))
-            .collect_map())),
+        read_with_timeout("the free disk space", move || Ok(dirs.iter().filter_map(|dir| free_bytes(dir)).collect())),
         read_with_timeout("agent.toml", move || Ok(settings(&config.after_reboot(registered)?))),
         async { if logs { daemon_logs(places).await } else { BTreeMap::new() } },
     );
@@ -87,7 +79,7 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("watchdog", if config.watchdog.is_some() { "set" } else { "not set" }.to_owned()),
         ("notify", format!("[{}]", targets.iter().join(", "))),
     ];
-    settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_map()
+    settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 async fn daemon_logs(places: &Places) -> BTreeMap<String, String> {

@@ -28,7 +28,7 @@ impl LocalApi {
         let active_router = Arc::new(RwLock::new(Router::new().fallback(starting)));
         let current = active_router.clone();
         let router = Router::new().fallback(move |request: Request| dispatch(current.clone(), request));
-        Ok(Self { active_router, restart_marker, serving: crate::task::spawn(serve_unix(socket, router)) })
+        Ok(Self { active_router, restart_marker, serving: tokio::spawn(serve_unix(socket, router)) })
     }
 
     /// Waits until the listener has crashed, and returns its name.

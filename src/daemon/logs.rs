@@ -34,7 +34,7 @@ pub(super) struct PackageLogs(mpsc::Sender<(PathBuf, String)>);
 impl PackageLogs {
     pub(super) fn start() -> Self {
         let (sender, mut queue) = mpsc::channel::<(PathBuf, String)>(QUEUED_LINES_MAX);
-        crate::task::spawn(async move {
+        tokio::spawn(async move {
             while let Some((path, line)) = queue.recv().await {
                 let write = move || {
                     let time = time_of(line.as_bytes()).unwrap_or_else(wall_now);

@@ -294,7 +294,7 @@ async fn run_node(start: Start) -> Result<()> {
         Some(credentials) => Arc::new(credentials),
         None => {
             // Only after a removal: a member whose state directory is not mounted yet must keep its units bound.
-            let unbinding = removed.as_ref().map(|_| crate::task::spawn(Services::owned_by(&state_dir).unbind_all()));
+            let unbinding = removed.as_ref().map(|_| tokio::spawn(Services::owned_by(&state_dir).unbind_all()));
             let credentials = passive::wait(&start, &files, &local_api, removed).await?;
             unbinding.inspect(tokio::task::JoinHandle::abort);
             credentials

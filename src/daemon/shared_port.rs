@@ -31,7 +31,7 @@ pub(super) fn holder(places: &Places) -> Option<PathBuf> {
 pub(super) fn connections(holder: &Path, names: impl Iterator<Item = String>) -> Shared {
     let (shared, ours) = queues();
     for name in names {
-        crate::task::spawn(receive(holder.to_owned(), ToHolder::Connections { name }, ours.clone()));
+        tokio::spawn(receive(holder.to_owned(), ToHolder::Connections { name }, ours.clone()));
     }
     shared
 }
@@ -61,7 +61,7 @@ pub(super) async fn joining(holder: PathBuf) -> Result<Shared> {
         bail!("the witness process that holds this node's port has exited: join again")
     };
     let (shared, ours) = queues();
-    crate::task::spawn(async move { ours.forward(&port).await });
+    tokio::spawn(async move { ours.forward(&port).await });
     Ok(shared)
 }
 

@@ -29,7 +29,7 @@ pub(crate) use self::access::redact;
 pub use self::access::{credentials, keys, operator};
 pub(crate) use self::apply::{backup, batch};
 pub(crate) use self::base::backoff;
-pub use self::base::{codec, frame, ids, lane, message_pack, profile, time};
+pub use self::base::{codec, frame, ids, lane, profile, time};
 pub(crate) use self::lifecycle::{containment, rollout};
 pub use self::lifecycle::{everywhere, revisions, supervisor};
 pub(crate) use self::membership::tolerance;

@@ -7,13 +7,13 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::procfs::StatLine;
+use super::procfs::read_stat;
 use crate::atomic_file;
 
 /// Containers share the kernel's `boot_id`, but each of their boots starts another first process.
 fn identity() -> Option<String> {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let started = StatLine::read(1).ok()?.start_time()?;
+    let started = read_stat(1).ok()?.starttime;
     Some(format!("{} {started}", kernel.trim()))
 }
 

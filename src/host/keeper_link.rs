@@ -43,7 +43,7 @@ pub struct KeeperStart {
 pub fn open(keeper: KeeperStart) -> KeeperLink {
     let (to, requests) = async_channel::unbounded();
     let (events, from) = async_channel::unbounded();
-    crate::task::spawn(reconnect_loop(keeper, requests, events));
+    tokio::spawn(reconnect_loop(keeper, requests, events));
     KeeperLink { to, from }
 }
 
@@ -214,7 +214,7 @@ async fn run_connection(
     write(&mut writer, &hello).await?;
     // Discard requests that were queued for the previous connection.
     while requests.try_recv().is_ok() {}
-    let mut reading = crate::task::spawn(read(reader, events.clone()));
+    let mut reading = tokio::spawn(read(reader, events.clone()));
     loop {
         tokio::select! {
             ended = &mut reading => return ended.map_err(io::Error::other)?,

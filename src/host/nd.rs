@@ -2,6 +2,9 @@
 
 use std::net::Ipv6Addr;
 
+use etherparse::icmpv6::NeighborAdvertisementHeader;
+use etherparse::{Icmpv6Type, PacketBuilder};
+
 use super::tap::{Frame, Mac};
 
 /// Ethernet protocol number.
@@ -16,34 +19,32 @@ pub const TARGET_OFFSET: u32 = 48;
 pub const ICMPV6: u8 = 58;
 /// ICMPv6 type of an advertisement.
 pub const ADVERTISEMENT: u8 = 136;
-const SOLICITATION: u8 = 135;
 /// Neighbour discovery requires this hop limit, which proves that no router forwarded the packet.
 const HOP_LIMIT: u8 = 255;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-const ROUTER: u8 = 0x80;
-const OVERRIDE: u8 = 0x20;
 const OPTION_TARGET_MAC: [u8; 2] = [2, 1];
 
 /// A solicitation for `ip` that does not claim it: the source is the unspecified address (RFC 4862, section 5.4.2).
 pub fn probe(ip: Ipv6Addr) -> Frame {
     let [.., a, b, c] = ip.octets();
     let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(a), u16::from_be_bytes([b, c]));
-    frame(Ipv6Addr::UNSPECIFIED, group, [SOLICITATION, 0], ip, &[])
+    frame(Ipv6Addr::UNSPECIFIED, group, Icmpv6Type::NeighborSolicitation, ip, &[])
 }
 
 /// Advertises `mac` for `ip` to all nodes, overriding their caches.
 pub fn announcement(mac: Mac, ip: Ipv6Addr) -> Frame {
-    advertisement(mac, ip, OVERRIDE)
+    advertisement(mac, ip, false)
 }
 
 /// An [`announcement`] by a router. Without the flag, hosts delete their routes through `ip` (RFC 4861, section 7.2.5).
 pub(crate) fn router_announcement(mac: Mac, ip: Ipv6Addr) -> Frame {
-    advertisement(mac, ip, ROUTER | OVERRIDE)
+    advertisement(mac, ip, true)
 }
 
-fn advertisement(mac: Mac, ip: Ipv6Addr, flags: u8) -> Frame {
+fn advertisement(mac: Mac, ip: Ipv6Addr, router: bool) -> Frame {
     let option = [&OPTION_TARGET_MAC[..], &mac.0].concat();
-    frame(ip, ALL_NODES, [ADVERTISEMENT, flags], ip, &option)
+    let header = NeighborAdvertisementHeader { router, solicited: false, r#override: true };
+    frame(ip, ALL_NODES, Icmpv6Type::NeighborAdvertisement(header), ip, &option)
 }
 
 /// The advertised hardware address, if the packet is an advertisement for `ip`. It defaults to `from`, the frame's
@@ -56,35 +57,12 @@ pub fn claimant(packet: &[u8], from: Mac, ip: Ipv6Addr) -> Option<Mac> {
     claims.then(|| option.and_then(|o| o[2..].try_into().ok()).map_or(from, Mac))
 }
 
-fn frame(from: Ipv6Addr, to: Ipv6Addr, kind_and_flags: [u8; 2], target: Ipv6Addr, option: &[u8]) -> Frame {
-    let mut message = vec![kind_and_flags[0], 0, 0, 0, kind_and_flags[1], 0, 0, 0];
-    message.extend(target.octets());
-    message.extend(option);
-    let sum = checksum(from, to, &message);
-    message[2..4].copy_from_slice(&sum.to_be_bytes());
-
-    let mut bytes = vec![0x60, 0, 0, 0];
-    bytes.extend(u16::try_from(message.len()).unwrap_or(0).to_be_bytes());
-    bytes.extend([ICMPV6, HOP_LIMIT]);
-    bytes.extend(from.octets());
-    bytes.extend(to.octets());
-    bytes.extend(message);
+fn frame(from: Ipv6Addr, to: Ipv6Addr, kind: Icmpv6Type, target: Ipv6Addr, option: &[u8]) -> Frame {
+    let mut bytes = Vec::new();
+    let packet = PacketBuilder::ipv6(from.octets(), to.octets(), HOP_LIMIT).icmpv6(kind);
+    packet.write(&mut bytes, &[&target.octets(), option].concat()).expect("a short packet can be written to memory");
     let [.., a, b, c, d] = to.octets();
     Frame { ethertype: ETHERTYPE, to: Mac([0x33, 0x33, a, b, c, d]), bytes }
-}
-
-/// The Internet checksum over the pseudo-header and the message.
-fn checksum(from: Ipv6Addr, to: Ipv6Addr, message: &[u8]) -> u16 {
-    let length = u32::try_from(message.len()).unwrap_or(0).to_be_bytes();
-    internet_checksum(&[&from.octets()[..], &to.octets(), &length, &[0, 0, 0, ICMPV6], message].concat())
-}
-
-pub(super) fn internet_checksum(whole: &[u8]) -> u16 {
-    let mut sum: u32 = whole.chunks(2).map(|w| u32::from(w[0]) << 8 | w.get(1).map_or(0, |b| u32::from(*b))).sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -116,6 +94,7 @@ mod tests {
     #[test]
     fn a_finished_message_sums_to_zero() {
         let frame = announcement(MAC, ip());
-        assert_eq!(checksum(ip(), ALL_NODES, &frame.bytes[40..]), 0);
+        let message = etherparse::Icmpv6Slice::from_slice(&frame.bytes[40..]).unwrap();
+        assert!(message.is_checksum_valid(ip().octets(), ALL_NODES.octets()));
     }
 }

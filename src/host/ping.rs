@@ -4,11 +4,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use etherparse::checksum::Sum16BitWords;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
-
-use super::nd::internet_checksum;
 
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The message types of a request and its reply.
@@ -29,8 +28,8 @@ async fn echo(address: IpAddr, tag: u64) -> io::Result<()> {
     let socket = UdpSocket::from_std(socket.into())?;
     // The tag fills the identifier, the sequence number and the payload. For IPv6, the kernel replaces the checksum.
     let mut message = [&[request, 0, 0, 0], &tag.to_be_bytes()[..]].concat();
-    let checksum = internet_checksum(&message);
-    message[2..4].copy_from_slice(&checksum.to_be_bytes());
+    let checksum = Sum16BitWords::new().add_slice(&message).ones_complement();
+    message[2..4].copy_from_slice(&checksum.to_ne_bytes());
     socket.send(&message).await?;
     let mut buffer = [0; 128];
     loop {

@@ -12,7 +12,7 @@ use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getppid};
 
-use super::procfs::StatLine;
+use super::procfs::read_stat;
 
 /// The number of kernel signals, and of bits in a signal set.
 const SIGNALS: usize = 64;
@@ -181,7 +181,9 @@ pub fn name_thread(name: &str) {
 /// Overwrites the command line that `ps` shows, truncated to the original's length. Only for a forked, single-threaded
 /// process that never execs.
 pub fn show_words(words: &[&str]) {
-    let Some((start @ 1.., end)) = StatLine::read("self").ok().and_then(|stat| stat.argument_area()) else { return };
+    let Ok(stat) = read_stat("self") else { return };
+    let (Some(start @ 1..), Some(end)) = (stat.arg_start, stat.arg_end) else { return };
+    let (start, end) = (start as usize, end as usize);
     let room = end.saturating_sub(start);
     let mut line = words.join("\0").into_bytes();
     // The last byte must be NUL, or the kernel treats the command line as a single string.

@@ -7,9 +7,10 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use nix::unistd::Pid;
+use procfs_core::FromRead;
+use procfs_core::process::Stat as RawStat;
 
 /// Microseconds per clock tick in /proc: USER_HZ is 100 on all supported architectures.
 const TICK_US: u64 = 10_000;
@@ -78,8 +79,8 @@ impl Tree {
 
 /// Whether a process group has a member that is not a zombie.
 pub(crate) fn has_live_member(group: Pid) -> bool {
-    let mut stats = pids().into_iter().filter_map(|pid| StatLine::read(pid).ok());
-    stats.any(|stat| stat.field(5) == Some(group.as_raw()) && stat.state() != Some('Z'))
+    let mut stats = pids().into_iter().filter_map(|pid| read_stat(pid).ok());
+    stats.any(|stat| stat.pgrp == group.as_raw() && stat.state != 'Z')
 }
 
 /// The most recently assigned process id.
@@ -87,57 +88,26 @@ pub(crate) fn last_pid() -> Option<i32> {
     fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim().parse().ok()
 }
 
-/// The line of /proc/PID/stat.
-pub(crate) struct StatLine(pub String);
-
-impl StatLine {
-    /// `process` is a PID or `self`.
-    pub(crate) fn read(process: impl Display) -> io::Result<Self> {
-        Ok(Self(String::from_utf8_lossy_owned(read(process, "stat")?)))
-    }
-
-    /// A field after the first, by its number in proc(5). Field 2 is the name, which can contain any character.
-    fn field<T: FromStr>(&self, number: usize) -> Option<T> {
-        let (name, rest) = self.0.split_once('(')?.1.rsplit_once(") ")?;
-        std::iter::once(name).chain(rest.split_whitespace()).nth(number - 2)?.parse().ok()
-    }
-
-    pub(crate) fn state(&self) -> Option<char> {
-        self.field(3)
-    }
-
-    pub(crate) fn parent(&self) -> Option<i32> {
-        self.field(4)
-    }
-
-    /// Clock ticks from boot to the fork.
-    pub(crate) fn start_time(&self) -> Option<u64> {
-        self.field(22)
-    }
-
-    /// The start and end addresses of the command line. They are 0 without permission to trace the process.
-    pub(crate) fn argument_area(&self) -> Option<(usize, usize)> {
-        self.field(48).zip(self.field(49))
-    }
+/// All fields of /proc/PID/stat. `process` is a PID or `self`.
+pub(crate) fn read_stat(process: impl Display) -> io::Result<RawStat> {
+    RawStat::from_read(&read(process, "stat")?[..]).map_err(io::Error::other)
 }
 
 /// None for a process that has exited, even if it has not been reaped.
 pub(crate) fn stat(pid: Pid) -> Option<Stat> {
-    parse_stat(&StatLine::read(pid).ok()?)
+    of_live_process(read_stat(pid).ok()?)
 }
 
-fn parse_stat(line: &StatLine) -> Option<Stat> {
-    let state = line.state()?;
-    let threads: u32 = line.field(20)?;
+fn of_live_process(stat: RawStat) -> Option<Stat> {
     // The first thread is also a zombie while the other threads continue.
-    if matches!(state, 'Z' | 'X') && threads <= 1 {
+    if matches!(stat.state, 'Z' | 'X') && stat.num_threads <= 1 {
         return None;
     }
     Some(Stat {
-        name: line.field(2)?,
-        parent: Pid::from_raw(line.parent()?),
-        is_busy: matches!(state, 'R' | 'D'),
-        started_us: line.start_time()? * TICK_US,
+        name: stat.comm,
+        parent: Pid::from_raw(stat.ppid),
+        is_busy: matches!(stat.state, 'R' | 'D'),
+        started_us: stat.starttime * TICK_US,
     })
 }
 
@@ -186,11 +156,13 @@ mod tests {
     #[test]
     fn a_name_may_contain_parentheses_and_only_a_zombie_without_threads_has_exited() {
         let line = |state, threads| {
-            StatLine(format!("7 (a) S (b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 123 0 0"))
+            let line =
+                format!("7 (a) S (b) {state} 5 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 123{}", " 0".repeat(30));
+            RawStat::from_read(line.as_bytes()).unwrap()
         };
         let expected = Stat { name: "a) S (b".into(), parent: Pid::from_raw(5), is_busy: true, started_us: 1_230_000 };
-        assert_eq!(parse_stat(&line("R", 1)), Some(expected));
-        assert_eq!(parse_stat(&line("Z", 1)), None);
-        assert!(parse_stat(&line("Z", 2)).is_some());
+        assert_eq!(of_live_process(line("R", 1)), Some(expected));
+        assert_eq!(of_live_process(line("Z", 1)), None);
+        assert!(of_live_process(line("Z", 2)).is_some());
     }
 }

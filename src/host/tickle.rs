@@ -3,9 +3,9 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use etherparse::TcpHeader;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::nd::internet_checksum;
 use crate::engine::connections::Connection;
 
 /// The packets per call of [`send`]. Packets for a dead neighbour occupy their socket's buffer for seconds, so each
@@ -14,9 +14,7 @@ pub(crate) const BATCH: usize = 128;
 /// Sequence and acknowledgement numbers. Any pair works without a firewall. Linux's connection tracking passes only numbers
 /// that are behind the connection's own, which is true of one of these pairs.
 pub(crate) const NUMBERS: [[u32; 2]; 4] = [[0, 0], [0, 1 << 31], [1 << 31, 0], [1 << 31, 1 << 31]];
-const HEADER_BYTES: u8 = 20;
-const TCP: u8 = 6;
-const ACK: u8 = 0x10;
+const WINDOW: u16 = 1024;
 
 /// Sends one tickle per connection and pair of numbers, without blocking. Returns the first error after trying them all.
 pub(crate) fn send(from: IpAddr, connections: &[Connection], numbers: &[[u32; 2]]) -> io::Result<()> {
@@ -33,25 +31,15 @@ pub(crate) fn send(from: IpAddr, connections: &[Connection], numbers: &[[u32; 2]
     result
 }
 
-fn segment(
-    from: IpAddr,
-    connection: &Connection,
-    [sequence, acknowledgement]: [u32; 2],
-) -> [u8; HEADER_BYTES as usize] {
-    let mut header = [0; HEADER_BYTES as usize];
-    header[0..2].copy_from_slice(&connection.local_port.to_be_bytes());
-    header[2..4].copy_from_slice(&connection.client_port.to_be_bytes());
-    header[4..8].copy_from_slice(&sequence.to_be_bytes());
-    header[8..12].copy_from_slice(&acknowledgement.to_be_bytes());
-    header[12] = (HEADER_BYTES / 4) << 4;
-    header[13] = ACK;
-    header[14..16].copy_from_slice(&1024_u16.to_be_bytes());
-    // Zeros and the order of words do not affect the checksum, so this pseudo-header serves both families.
+fn segment(from: IpAddr, connection: &Connection, [sequence, acknowledgement]: [u32; 2]) -> Vec<u8> {
+    let mut header = TcpHeader::new(connection.local_port, connection.client_port, sequence, WINDOW);
+    header.ack = true;
+    header.acknowledgment_number = acknowledgement;
+    // Zeros and the order of words do not affect the checksum, so the pseudo-header of IPv6 serves both families.
     let [source, destination] = [from, connection.client].map(|address| match address {
         IpAddr::V4(address) => address.to_ipv6_compatible().octets(),
         IpAddr::V6(address) => address.octets(),
     });
-    let checksum = internet_checksum(&[&source[..], &destination, &[0, TCP, 0, HEADER_BYTES], &header].concat());
-    header[16..18].copy_from_slice(&checksum.to_be_bytes());
-    header
+    header.checksum = header.calc_checksum_ipv6_raw(source, destination, &[]).expect("there is no payload");
+    header.to_bytes().to_vec()
 }

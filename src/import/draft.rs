@@ -7,7 +7,6 @@ use serde::Serialize;
 use toml::Value;
 
 use super::secrets::masked;
-use crate::maps::CollectMap;
 use crate::package::file::suggest::nearest;
 use crate::package::name::NAME_MAX_BYTES;
 use crate::package::parse;
@@ -348,7 +347,7 @@ impl Conversion {
     /// The indexes of the packages, each after the packages that it depends on.
     pub fn dependency_order(&self) -> Vec<usize> {
         let mut pending: BTreeMap<&str, usize> =
-            self.packages.iter().map(|draft| draft.name.as_str()).zip(0..).collect_map();
+            self.packages.iter().map(|draft| draft.name.as_str()).zip(0..).collect();
         let mut order = Vec::new();
         while let Some(first) = pending.values().next().copied() {
             let is_ready = |index: &usize| !self.packages[*index].dependencies().any(|name| pending.contains_key(name));

@@ -16,7 +16,6 @@ use crate::api::route::{Route, Target};
 use crate::api::types::Status;
 use crate::engine::state::ResourceState;
 use crate::engine::{SessionId, Token};
-use crate::maps::CollectMap;
 use crate::package::{PackageName, parse};
 
 /// Number of concurrent requests.
@@ -144,8 +143,7 @@ impl<'l> Crowd<'l> {
         if status.stale {
             return None;
         }
-        let sessions =
-            status.cluster?.nodes.into_iter().map(|node| (node.name.to_string(), node.session)).collect_map();
+        let sessions = status.cluster?.nodes.into_iter().map(|node| (node.name.to_string(), node.session)).collect();
         let up = status.packages.into_iter().filter_map(|package| {
             let all_up = package.resources.iter().all(|resource| resource.state == ResourceState::Up);
             if !all_up {
@@ -155,7 +153,7 @@ impl<'l> Crowd<'l> {
             let owner = package.owner?.to_string();
             Some((package.name, (owner, package.token?, details)))
         });
-        Some(Roll { up: up.collect_map(), sessions })
+        Some(Roll { up: up.collect(), sessions })
     }
 
     fn request(&self, node: &str, method: &str, path: &str, body: &str) -> Result<String> {

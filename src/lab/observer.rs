@@ -141,7 +141,7 @@ impl Drop for Observer {
 fn collect(output: ChildStdout, sink: &Seen) {
     for line in BufReader::new(output).lines() {
         let Ok(line) = line else { return };
-        let Ok(probe) = serde_json::from_slice(line.as_bytes()) else {
+        let Ok(probe) = serde_json::from_str(&line) else {
             eprintln!("unexpected output from the observer: {line}");
             continue;
         };

@@ -111,5 +111,5 @@ pub(super) fn receive<T: DeserializeOwned>(mut from: impl BufRead) -> Result<Opt
     if from.read_line(&mut line)? == 0 {
         return Ok(None);
     }
-    serde_json::from_slice(line.as_bytes()).map(Some).map_err(|e| Error::new(ErrorKind::InvalidData, e))
+    serde_json::from_str(&line).map(Some).map_err(|e| Error::new(ErrorKind::InvalidData, e))
 }

@@ -92,7 +92,7 @@ async fn observe(arguments: &Arguments) -> Result<()> {
         tokio::select! {
             _ = tick.tick() => {
                 let Ok(slot) = ended.clone().try_reserve_owned() else { continue };
-                crate::task::spawn(async move { slot.send(probe(target).await) });
+                tokio::spawn(async move { slot.send(probe(target).await) });
             }
             Some(result) = results.recv() => print(&result)?,
             _ = &mut stop => break,
@@ -152,7 +152,7 @@ fn parse(answer: &[u8]) -> Result<DemoReply> {
     if !head.starts_with("HTTP/1.1 200 ") {
         return Err(bad());
     }
-    serde_json::from_slice(body.as_bytes()).map_err(|_| bad())
+    serde_json::from_str(&body).map_err(|_| bad())
 }
 
 #[cfg(test)]

@@ -14,8 +14,7 @@ use nix::unistd::Pid;
 
 use super::moment::wait_until;
 use crate::host::process::{Process, ended_child, has_children, reap_child};
-use crate::host::procfs::{self, StatLine};
-use crate::maps::CollectMap;
+use crate::host::procfs::{self, read_stat};
 
 /// How long killed processes may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(30);
@@ -75,7 +74,7 @@ pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
     let namespace = |pid: i32| fs::metadata(format!("/proc/{pid}/ns/pid")).map(|m| m.ino()).ok();
     let Some(home) = namespace(init) else { return Vec::new() };
     let all: BTreeMap<i32, NodeProcess> =
-        procfs::pids().into_iter().map(Pid::as_raw).filter_map(|pid| Some((pid, read(pid)?))).collect_map();
+        procfs::pids().into_iter().map(Pid::as_raw).filter_map(|pid| Some((pid, read(pid)?))).collect();
     // Include the namespace's members and their descendants, because a leash's init has its own namespace.
     // A loopback node shares its namespace with the whole machine, so only descent counts there.
     let is_isolated = namespace(std::process::id().cast_signed()).is_some_and(|own| own != home);
@@ -93,7 +92,7 @@ pub(super) fn of_node(init: i32) -> Vec<NodeProcess> {
 
 /// A new child has its parent's command line, so a search must find the parent first. PIDs wrap around and give no order.
 fn oldest_first(mut processes: Vec<NodeProcess>) -> Vec<NodeProcess> {
-    let parents: BTreeMap<i32, i32> = processes.iter().map(|process| (process.pid, process.parent)).collect_map();
+    let parents: BTreeMap<i32, i32> = processes.iter().map(|process| (process.pid, process.parent)).collect();
     // A PID that is reused during the snapshot can make the ancestry circular.
     let depth = |pid| successors(Some(pid), |pid| parents.get(pid).copied()).take(parents.len() + 1).count();
     processes.sort_by_cached_key(|process| (process.started, depth(process.pid)));
@@ -116,17 +115,12 @@ pub(super) fn kill_descendants() {
 }
 
 fn read(pid: i32) -> Option<NodeProcess> {
-    let stat = StatLine::read(pid).ok()?;
-    let (state, parent, started) = fields(&stat)?;
+    let stat = read_stat(pid).ok()?;
     let argv = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let argv = argv.split(|b| *b == 0).map(|arg| String::from_utf8_lossy(arg).into_owned());
     let mut argv: Vec<String> = argv.collect();
     argv.pop();
-    Some(NodeProcess { pid, parent, state, argv, started })
-}
-
-fn fields(stat: &StatLine) -> Option<(char, i32, u64)> {
-    Some((stat.state()?, stat.parent()?, stat.start_time()?))
+    Some(NodeProcess { pid, parent: stat.ppid, state: stat.state, argv, started: stat.starttime })
 }
 
 #[cfg(test)]
@@ -136,13 +130,6 @@ mod tests {
     fn process(argv: &[&str]) -> NodeProcess {
         let argv = argv.iter().map(|arg| (*arg).to_owned()).collect();
         NodeProcess { pid: 1, parent: 0, state: 'S', argv, started: 0 }
-    }
-
-    #[test]
-    fn a_name_with_brackets_does_not_shift_the_fields_of_stat() {
-        let mut line = "42 (a) b (c)) T 7".to_owned();
-        (5..=21).for_each(|field| line.push_str(&format!(" {field}")));
-        assert_eq!(fields(&StatLine(format!("{line} 12345 0"))), Some(('T', 7, 12345)));
     }
 
     #[test]

@@ -22,7 +22,6 @@ use super::node::Running;
 use super::order::{Cable, Order, TestbedNode, TestbedResponse, TestbedSpec, receive, send};
 use super::{bridge, lock, node, process, userns};
 use crate::host::sched;
-use crate::maps::CollectMap;
 
 /// Serves one lab until the control socket closes.
 pub fn main(_args: &[String]) -> ExitCode {
@@ -114,7 +113,7 @@ struct Testbed {
 
 impl Testbed {
     fn new(spec: TestbedSpec) -> Self {
-        let nodes = spec.nodes.into_iter().map(|node| (node.name.clone(), node)).collect_map();
+        let nodes = spec.nodes.into_iter().map(|node| (node.name.clone(), node)).collect();
         Self { nodes, running: BTreeMap::new(), link_faults: BTreeMap::new(), is_loopback: spec.is_loopback }
     }
 

@@ -22,11 +22,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use ring::hmac;
+use subtle::ConstantTimeEq;
 
 use crate::engine::lease::Message;
 use crate::engine::state::DatagramKey;
 use crate::engine::{ClusterId, NodeId, codec};
-use crate::maps::CollectMap;
 
 /// Largest datagram sent or accepted, in bytes: fits an Ethernet frame with room for a tunnel's headers.
 pub const MAX_BYTES: usize = 1400;
@@ -50,7 +50,7 @@ pub struct Keys {
 impl Keys {
     /// Prepares the keys. The one with the highest ID signs, and all of them verify.
     pub fn new(keys: &BTreeMap<u32, DatagramKey>) -> Self {
-        let all = keys.iter().map(|(id, key)| (*id, hmac::Key::new(hmac::HMAC_SHA256, &key.0))).collect_map();
+        let all = keys.iter().map(|(id, key)| (*id, hmac::Key::new(hmac::HMAC_SHA256, &key.0))).collect();
         Self { all, sealing: None }
     }
 
@@ -192,7 +192,7 @@ pub fn open(keys: &Keys, cluster: ClusterId, me: NodeId, bytes: &[u8]) -> Result
     }
     let id = u32::try_from(number(&header[13..17])).map_err(|_| Dropped::Key)?;
     let key = keys.all.get(&id).ok_or(Dropped::Key)?;
-    if !constant_time_eq(&hmac::sign(key, sealed).as_ref()[..MAC_BYTES], mac) {
+    if bool::from(hmac::sign(key, sealed).as_ref()[..MAC_BYTES].ct_ne(mac)) {
         return Err(Dropped::Mac);
     }
     let message = codec::decode(body).map_err(|_| Dropped::Body)?;
@@ -208,11 +208,6 @@ pub fn addressee(bytes: &[u8]) -> Option<(ClusterId, NodeId)> {
 /// A big-endian number of up to eight bytes.
 fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
-}
-
-/// Compares in constant time.
-fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |sum, (x, y)| sum | (x ^ y)) == 0
 }
 
 #[cfg(test)]

@@ -130,7 +130,6 @@ pub(crate) fn path(keys: &Keys<'_>, key: &str, report: &mut Diagnostics) -> Opti
 /// Those maps are public and hold plain strings. In memory, a reference is therefore the path after a NUL byte, which no
 /// literal value can contain, and which makes `exec` fail if the reference is not resolved. It is serialized as a [`Secret`].
 pub(crate) mod variables {
-    use crate::maps::CollectMap;
     use serde::{Deserializer, Serializer};
 
     use super::{BTreeMap, Deserialize, Secret, Value};
@@ -171,7 +170,7 @@ pub(crate) mod variables {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Variables, D::Error> {
         let secrets = BTreeMap::<String, Secret>::deserialize(deserializer)?;
-        Ok(secrets.into_iter().map(|(name, secret)| (name, encode(secret))).collect_map())
+        Ok(secrets.into_iter().map(|(name, secret)| (name, encode(secret))).collect())
     }
 }
 

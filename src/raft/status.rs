@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::bind::types::{LogId, RaftVote, Types};
 use crate::engine::{LogIndex, NodeId};
-use crate::maps::CollectMap;
 use crate::package::Millis;
 
 /// A node's Raft role.
@@ -133,7 +132,7 @@ pub(super) fn status_of<Rt: AsyncRuntime>(
 ) -> RaftStatus {
     let node = NodeId(metrics.id);
     let membership = metrics.membership_config.membership();
-    let addresses: BTreeMap<_, _> = membership.nodes().map(|(id, member)| (NodeId(*id), member.address)).collect_map();
+    let addresses: BTreeMap<_, _> = membership.nodes().map(|(id, member)| (NodeId(*id), member.address)).collect();
     // A requested shutdown is not a failure.
     let failed =
         metrics.running_state.as_ref().err().filter(|why| !matches!(why, Fatal::Stopped)).map(Fatal::to_string);
@@ -192,7 +191,7 @@ fn progress<Rt: AsyncRuntime>(
         let heard = heard.map(|at| millis_since(at.elapsed()));
         (*id, PeerProgress { matched, heard })
     };
-    addresses.keys().filter(|id| **id != me).map(peer).collect_map()
+    addresses.keys().filter(|id| **id != me).map(peer).collect()
 }
 
 /// Notifies of changes to this node's role, leader, term or membership, but not of heartbeats.

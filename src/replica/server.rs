@@ -117,7 +117,7 @@ impl Shared {
         loop {
             let connection = listener.async_io(Interest::READABLE, |listener| Ok(listener.accept()?)).await?;
             // Errors on a client connection do not affect the copy, and are ignored.
-            crate::task::spawn_local(self.clone().serve(watched(connection)?));
+            tokio::task::spawn_local(self.clone().serve(watched(connection)?));
         }
     }
 

@@ -128,7 +128,7 @@ async fn execute(
     let code = child.wait().await?.code();
     group.0 = None;
     if !is_drained {
-        crate::task::spawn_local(async move { tokio::join!(forward(out), forward(err)) });
+        tokio::task::spawn_local(async move { tokio::join!(forward(out), forward(err)) });
     }
     Ok(Ran { words, code, stdout: std::mem::take(stdout), stderr: std::mem::take(stderr) })
 }

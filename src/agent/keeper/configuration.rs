@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use crate::engine::{NodeId, State};
 use crate::keeper_protocol::{Configuration, LeaseView};
-use crate::maps::CollectMap;
 
 /// Returns `None` until the cluster exists. `lease` is the keeper's latest report.
 pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Option<Configuration> {
@@ -27,7 +26,7 @@ pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Opt
         keys,
         sealing_key: state.sealing_key(),
         keys_at: state.rotation.changed,
-        peers: peers.collect_map(),
+        peers: peers.collect(),
         devices: devices(state, me),
     })
 }

@@ -13,7 +13,6 @@ use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::engine::{State, VoterTime};
 use crate::keeper_protocol::{Hosts, ToKeeper};
-use crate::maps::CollectMap;
 use crate::package::kind::Hold;
 use crate::package::secret::is_secret_name;
 
@@ -55,7 +54,7 @@ impl<P: Platform> KeeperConnection<P> {
         }
         self.resolve_names(pass.now);
         let known = &self.infrastructure;
-        let hosts: Hosts = known.listed.iter().map(|host| (host.clone(), known.addresses_of(host))).collect_map();
+        let hosts: Hosts = known.listed.iter().map(|host| (host.clone(), known.addresses_of(host))).collect();
         if self.sent.hosts.as_ref() != Some(&hosts) {
             self.sent.hosts = Some(hosts.clone());
             self.cx.send_to_keeper(ToKeeper::Infrastructure(hosts));
@@ -75,7 +74,7 @@ impl<P: Platform> KeeperConnection<P> {
         known.next_lookup = now + RESOLVE_EVERY;
         self.cx.spawn("name resolution", |cx| async move {
             let addresses = join_all(names.iter().map(|name| cx.platform.resolve(name.clone()))).await;
-            cx.send(Event::Resolved(names.into_iter().zip(addresses).collect_map()));
+            cx.send(Event::Resolved(names.into_iter().zip(addresses).collect()));
         });
     }
 }

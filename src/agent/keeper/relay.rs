@@ -6,7 +6,7 @@ use super::{HEARTBEAT_INTERVAL, KeeperConnection};
 use crate::agent::context::Pass;
 use crate::agent::node::self_report::status_line;
 use crate::agent::platform::Platform;
-use crate::engine::{Feature, LogIndex, Profile, VoterTime};
+use crate::engine::{Feature, LogIndex, VoterTime};
 use crate::keeper_protocol::{Configuration, Hosts, ToKeeper};
 use crate::raft::Unfit;
 use crate::raft::peers::Peers;

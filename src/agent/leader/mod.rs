@@ -34,7 +34,6 @@ use crate::engine::level::ProgramVersion;
 use crate::engine::planner::{self, Agreement, ChangeStep, Note, Observations, Step};
 use crate::engine::{Command, Incarnation, LogIndex, NodeId, SessionId, SetId, State, VoterTime};
 use crate::keeper_protocol::ToKeeper;
-use crate::maps::CollectMap;
 use crate::raft::{PROMOTE_LAG, RaftStatus, Role};
 
 /// All Raft membership changes, so that only one runs at a time.
@@ -260,7 +259,7 @@ impl<P: Platform> Leader<P> {
                 .collectors
                 .iter()
                 .filter_map(|(id, one)| Some((*id, agreement(&one.collector, state)?)))
-                .collect_map(),
+                .collect(),
             learners: raft.learners.clone(),
             caught_up: raft.learners.iter().filter(is_near).copied().collect(),
             raft_changing: raft.changing,

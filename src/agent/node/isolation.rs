@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use crate::engine::lease::majority;
 use crate::engine::{LogIndex, NodeId, VoterTime};
-use crate::maps::CollectMap;
 use crate::package::Millis;
 use crate::raft::RaftStatus;
 
@@ -38,7 +37,7 @@ impl StalledFollowers {
             let is_silent = peer.heard.is_none_or(|ago| ago.duration() >= ISOLATED_AFTER);
             is_silent || peer.matched.unwrap_or_default() < last
         });
-        let behind: BTreeMap<_, _> = behind.map(|(node, peer)| (*node, peer.matched)).collect_map();
+        let behind: BTreeMap<_, _> = behind.map(|(node, peer)| (*node, peer.matched)).collect();
         self.since.retain(|node, (matched, _)| behind.get(node) == Some(matched));
         for (node, matched) in behind {
             self.since.entry(node).or_insert((matched, now));
@@ -55,7 +54,7 @@ pub(crate) struct LinkOnlyPeers(BTreeMap<NodeId, VoterTime>);
 impl LinkOnlyPeers {
     /// Converts the ages that the keeper reports into points in time.
     pub(crate) fn new(ages: &BTreeMap<NodeId, Millis>, now: VoterTime) -> Self {
-        Self(ages.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect_map())
+        Self(ages.iter().map(|(node, ago)| (*node, now.back(ago.duration()))).collect())
     }
 
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {

@@ -13,7 +13,6 @@ use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::engine::interfaces::DeadInterfaces;
 use crate::engine::{NodeId, State};
-use crate::maps::CollectMap;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// This many equal results in a row change the verdict.
@@ -67,7 +66,7 @@ impl<P: Platform> NodeReports<P> {
             return;
         }
         let streak = |address: &IpAddr| (*address, pings.streaks.get(address).copied().unwrap_or_default());
-        pings.streaks = pings.targets.iter().map(streak).collect_map();
+        pings.streaks = pings.targets.iter().map(streak).collect();
         if pings.streaks.is_empty() {
             return;
         }

@@ -34,7 +34,6 @@ use crate::engine::VoterTime;
 use crate::engine::output::quoted;
 use crate::engine::steering::Schedule;
 use crate::keeper_protocol::{AddressStep, Note, Op, OperationOutcome, Running, RunningKind, ToKeeper};
-use crate::maps::CollectMap;
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName, Question};
 use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
@@ -130,7 +129,7 @@ impl Ops {
             RunningKind::Program { pid, exited: None } => Some((one.place.clone(), pid)),
             RunningKind::Program { .. } | RunningKind::Ip(_) | RunningKind::Storage(_) => None,
         });
-        self.with(|w| w.pids = alive.collect_map());
+        self.with(|w| w.pids = alive.collect());
     }
 
     /// Fails all pending operations after the connection was lost.

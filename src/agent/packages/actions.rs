@@ -14,8 +14,8 @@ use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::supervisor::{Action, Settled};
 use crate::keeper_protocol::OLDEST_VERSION;
-use crate::package::kind::{Hold, Steering};
-use crate::package::{On, Resource, uuid};
+use crate::package::kind::Steering;
+use crate::package::uuid;
 use crate::resource::{self, Target, Trouble};
 
 impl<P: Platform> LocalPackages<P> {

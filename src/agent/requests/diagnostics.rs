@@ -16,7 +16,7 @@ use crate::engine::level::ProgramVersion;
 use crate::engine::marker::Marker;
 use crate::engine::package_log::format_timestamp;
 use crate::engine::redact::Redactor;
-use crate::engine::{Feature, NodeId, State};
+use crate::engine::{NodeId, State};
 use crate::net::random;
 use crate::package::{NodeName, Package, PackageName};
 

@@ -14,7 +14,6 @@ use crate::api::types::Changed;
 use crate::api::types::credentials::{CaRotationStatus, Renewals};
 use crate::engine::credentials::{CredentialChange, NewCa};
 use crate::engine::{Command, State as ClusterState};
-use crate::maps::CollectMap;
 use crate::net::identity::Authority;
 use crate::net::random;
 use crate::package::{Package, PackageName};
@@ -28,7 +27,7 @@ pub(super) async fn begin<D: Backend>(State(backend): State<D>, by: By) -> Resul
     let authority = Authority::create(cluster.id, &format!("{} {applied}", cluster.name)).map_err(signing_error)?;
     let new = NewCa { certificate: authority.certificate_pem().to_owned(), key: authority.key_pem() };
     let password = |package: &PackageName| (package.clone(), random::datagram_key().into());
-    let passwords = backend.read(|state| state.replication.keys().map(password).collect_map());
+    let passwords = backend.read(|state| state.replication.keys().map(password).collect());
     change(&backend, Command::ChangeCredentials(CredentialChange::RotateCa { new, passwords }), by).await
 }
 

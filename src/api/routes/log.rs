@@ -144,7 +144,7 @@ pub async fn read_log(path: &FilePath, window: LogWindow) -> std::io::Result<Log
     static READERS: Semaphore = Semaphore::const_new(8);
     let permit = READERS.acquire().await;
     let path = path.to_owned();
-    let reader = crate::task::spawn(async move {
+    let reader = tokio::spawn(async move {
         let _permit = permit;
         read_window(&path, window).await
     });

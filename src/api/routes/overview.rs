@@ -21,7 +21,6 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::{Local, LocalFacts};
 use crate::api::types::Status;
-use crate::api::types::health::Finding;
 use crate::api::types::overview::{Headline, Overview, PackageSummary};
 use crate::engine::occupancy::Occupancy;
 use crate::engine::placement::Barred;

@@ -16,7 +16,6 @@ use crate::engine::dependencies::dependents;
 use crate::engine::placement::{Obstacle, eligible};
 use crate::engine::state::{Desired, PackageEntry, Phase, State};
 use crate::engine::{Command, Feature, NodeId, Token};
-use crate::maps::CollectMap;
 use crate::package::{Finding, NodeName, Package, PackageName};
 
 /// Packages that are examined at the same time.
@@ -44,7 +43,7 @@ pub(super) type Affected = BTreeMap<PackageName, Token>;
 pub(super) fn affected(state: &State, is_selected: impl Fn(&PackageEntry) -> bool) -> Affected {
     let selected = state.packages.values().filter(|entry| is_selected(entry));
     let all = selected.flat_map(|entry| dependents(state, entry).into_iter().chain([entry]));
-    all.filter_map(|entry| Some((entry.definition.name.clone(), entry.owner.as_ref()?.token))).collect_map()
+    all.filter_map(|entry| Some((entry.definition.name.clone(), entry.owner.as_ref()?.token))).collect()
 }
 
 pub(super) fn is_on(entry: &PackageEntry, node: NodeId) -> bool {

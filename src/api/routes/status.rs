@@ -11,7 +11,6 @@ use super::health::{self, Inputs, outdated_certificate, shutdown_risk, tolerance
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
-use crate::api::types::health::Finding;
 use crate::api::types::health::{FindingKind, has_kind};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
 use crate::engine::placement::{Barred, place};
@@ -19,7 +18,6 @@ use crate::engine::planner::Note;
 use crate::engine::state::{Node, State as ClusterState};
 use crate::engine::view::{PackageView, explained_view};
 use crate::engine::{LogIndex, NodeId};
-use crate::maps::CollectMap;
 use crate::net::http::Caller;
 use crate::net::identity::Subject;
 use crate::net::identity::credentials::CertificateFacts;
@@ -69,7 +67,7 @@ pub async fn status_of<D: Backend>(backend: &D) -> Status {
             let name = |id: &NodeId| state.nodes.get(id).map(|node| node.name.clone());
             status.needed_voters = Some(tolerance.needed_voters().iter().filter_map(name).collect());
             let risk = |id: &NodeId| Some((name(id)?, shutdown_risk(state, &tolerance, *id)?));
-            status.shutdown_risks = Some(state.nodes.keys().filter_map(risk).collect_map());
+            status.shutdown_risks = Some(state.nodes.keys().filter_map(risk).collect());
         }
         status
     })

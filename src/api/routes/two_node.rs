@@ -14,7 +14,6 @@ use crate::engine::fence::FenceAction;
 use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
 use crate::engine::two_node::{FENCE_DELAY_DEFAULT, FencingChoices, TwoNode};
 use crate::engine::{Command, Feature, NodeId, Rejected, Reply};
-use crate::maps::CollectMap;
 use crate::package::Millis;
 
 /// `GET /v1/cluster/two-node`. It needs no quorum.
@@ -38,9 +37,7 @@ pub(super) async fn show<D: Backend>(State(backend): State<D>) -> Json<TwoNodeSt
             auto_fence: state.two_node.fence_delay.is_some(),
             fence_delay_ms: state.fence_delay().map(|delay| delay.0),
             without_gateway: state.two_node.choices.without_gateway,
-            power_off_ms: timed
-                .filter_map(|(id, took)| Some((state.nodes.get(id)?.name.clone(), took.0)))
-                .collect_map(),
+            power_off_ms: timed.filter_map(|(id, took)| Some((state.nodes.get(id)?.name.clone(), took.0))).collect(),
             peer,
             can_give_up_vote: state.awaits_demotion(local.node, &local.silent),
         }

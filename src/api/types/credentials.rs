@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Changed, ClientIssued, ClientView};
+use super::Changed;
 use crate::engine::WallMillis;
 use crate::engine::operator::{ClientName, Role};
 use crate::package::{NodeName, PackageName};

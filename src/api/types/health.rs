@@ -1,10 +1,8 @@
 //! Findings about the cluster's health. The agent derives them (`api::routes::health`), and every view renders them.
 
-use std::cmp::Reverse;
-
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterStatus, Status};
+use super::ClusterStatus;
 use crate::engine::notice::Severity;
 use crate::engine::serving::Service;
 use crate::engine::state::Desired;

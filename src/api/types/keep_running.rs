@@ -5,12 +5,7 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use super::Status;
-use super::health::{Finding, FindingKind, has_kind};
-use super::networks::Networks;
-use crate::api::local::LivePackage;
 use crate::engine::{LogIndex, State};
-use crate::package::NodeName;
 
 /// `GET /v1/maintenance/keep-running`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,6 @@ use crate::engine::maintenance::Scope;
 use crate::engine::notice::Severity;
 use crate::engine::view::{PackageView, StateWord};
 use crate::engine::{Token, WallMillis};
-use crate::maps::CollectMap;
 use crate::package::{NodeName, PackageName};
 
 /// `GET /v1/overview`.
@@ -87,7 +86,7 @@ impl PackageSummary {
     pub fn of(view: PackageView) -> Self {
         let missed = view.is_missed();
         let nodes = view.nodes.iter().map(|node| node.name.clone()).collect();
-        let out = view.nodes.into_iter().filter(|node| !node.eligible).map(|node| (node.name, node.why)).collect_map();
+        let out = view.nodes.into_iter().filter(|node| !node.eligible).map(|node| (node.name, node.why)).collect();
         let PackageView { name, state, owner, token, since, reason, .. } = view;
         Self {
             name,

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use super::FenceTest;
 use crate::engine::LogIndex;
 use crate::package::{NodeName, PackageName};
 

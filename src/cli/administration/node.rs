@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Parser;
-use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::two_node::release_vote;
@@ -25,7 +24,6 @@ use crate::cli::grammar::NodeCommand;
 use crate::cli::print::Out;
 use crate::engine::outcome::node::undrained;
 use crate::engine::outcome::switchover::evacuated;
-use crate::maps::CollectMap;
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
 
@@ -113,7 +111,7 @@ pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand)
         }
         NodeCommand::Set { node, capacities } => {
             let request: BTreeMap<&String, Option<u32>> =
-                capacities.iter().map(|(name, count)| (name, *count)).collect_map();
+                capacities.iter().map(|(name, count)| (name, *count)).collect();
             let changed: Changed = client.call(Route::SetCapacities.of(&node), &request).await?;
             let each: Vec<String> = capacities
                 .iter()

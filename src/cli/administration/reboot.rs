@@ -1,9 +1,5 @@
 //! The checks of `pkgctl node drain --reboot-safe`.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
-
 use crate::api::route::Route;
 use crate::api::types::Status;
 use crate::api::types::diagnostics::NodeDiagnostics;

@@ -1,7 +1,7 @@
 //! `pkgctl init P` stores the definition in a package file, provided that the whole file is valid. `pkgctl delete P`
 //! deletes it.
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -295,13 +295,17 @@ pub(in crate::cli) async fn load(
 
 /// Reads a regular file as text.
 pub(in crate::cli) fn read(path: &Path, limit: Limit) -> io::Result<String> {
+    bounded::read_open_text(&open_regular(path)?, limit)
+}
+
+pub(super) fn open_regular(path: &Path) -> io::Result<File> {
     // Opening a fifo without a writer would wait for one.
     let mut options = OpenOptions::new();
     let file = options.read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    bounded::read_open_text(&file, limit)
+    Ok(file)
 }
 
 /// The name that a file defines. If it has none, the result is a placeholder, and [`load`] reports the problem.

@@ -13,9 +13,9 @@ use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, word};
+use crate::display_control::is_display_control;
 use crate::engine::LogIndex;
 use crate::engine::operator::Role;
-use crate::engine::output::is_display_control;
 use crate::package::{NodeName, Package, PackageName, to_toml};
 
 /// `pkgctl show`.

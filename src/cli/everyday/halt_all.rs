@@ -1,7 +1,6 @@
 //! `pkgctl halt --all`: halts every package, and says how to return to the previous state.
 
 use itertools::Itertools;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 

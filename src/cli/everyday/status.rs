@@ -3,11 +3,9 @@
 use std::fmt::Display;
 
 use clap::Parser;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use crate::api::local::LivePackage;
-use crate::api::route::{Route, Target};
+use crate::api::route::Route;
 use crate::api::types::health::{Finding, FindingKind, has_kind};
 use crate::api::types::networks::Networks;
 use crate::api::types::{ClusterStatus, PackageDetail, Status};
@@ -17,7 +15,7 @@ use crate::cli::print::{Out, when, word};
 use crate::engine::notice::Severity;
 use crate::engine::state::ResourceState;
 use crate::engine::view::{PackageView, ResourceView};
-use crate::package::{ClusterName, NodeName, On, PackageName};
+use crate::package::{ClusterName, On, PackageName};
 
 /// How many of a package's latest events `status P` shows.
 const EVENTS_SHOWN: usize = 5;

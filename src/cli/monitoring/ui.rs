@@ -112,7 +112,7 @@ pub async fn ui(client: &Client, out: &Out, verb: &UiArgs) -> Result<(), Failed>
             () = &mut gone => return Ok(()),
             accepted = listener.accept() => {
                 let (stream, from) = accepted.map_err(listen_error)?;
-                crate::task::spawn(serve_stream(router.clone(), stream, Caller::Plain { from }));
+                tokio::spawn(serve_stream(router.clone(), stream, Caller::Plain { from }));
             }
             Some((call, answer)) = queued.recv() => {
                 let client = &client;

@@ -2,7 +2,9 @@
 
 use std::io::IsTerminal;
 
-use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+use itertools::Itertools;
+use textwrap::{Options, WordSplitter};
+use unicode_width::UnicodeWidthStr;
 
 use crate::cli::print::{Out, readable};
 use crate::table;
@@ -23,24 +25,12 @@ pub(super) fn output_width() -> usize {
 /// Breaks `text` into lines of at most `width` columns. The first begins with `prefix`, and the others are indented as far.
 pub(super) fn wrap(prefix: &str, text: &str, width: usize) -> Vec<String> {
     let indent = " ".repeat(prefix.width());
-    let mut lines = Vec::new();
-    let mut line = prefix.to_owned();
-    for (at, word) in readable(text).split_whitespace().enumerate() {
-        if at > 0 && line.width() + 1 + word.width() > width {
-            lines.push(std::mem::replace(&mut line, indent.clone()));
-        } else if at > 0 {
-            line.push(' ');
-        }
-        for letter in word.chars() {
-            // Only a word that is longer than a line is split.
-            if line.width() > indent.len() && line.width() + letter.width().unwrap_or(0) > width {
-                lines.push(std::mem::replace(&mut line, indent.clone()));
-            }
-            line.push(letter);
-        }
-    }
-    lines.push(line.trim_end().to_owned());
-    lines
+    let options = Options::new(width)
+        .initial_indent(prefix)
+        .subsequent_indent(&indent)
+        .word_splitter(WordSplitter::NoHyphenation);
+    let text = readable(text).split_whitespace().join(" ");
+    textwrap::wrap(&text, options).iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
 /// Prints a table whose last column is wrapped.

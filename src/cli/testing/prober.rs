@@ -23,7 +23,7 @@ impl Prober {
     /// Starts probing. Returns `None` if no connection succeeds within `PROBE_WITHIN`.
     pub async fn begin(address: SocketAddr) -> Option<Self> {
         let (sender, mut answers) = unbounded_channel();
-        let task = crate::task::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut pace = interval(PROBE_EVERY);
             pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Attempts run concurrently, so one that hangs does not delay the next.

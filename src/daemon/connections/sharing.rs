@@ -85,7 +85,7 @@ impl Standbys {
             if lists.iter().any(|list| !list.packed.is_empty() || !delivered.has(list)) {
                 let peers = self.peers.clone();
                 let address = node.address;
-                crate::task::spawn(async move { delivered.update(&peers, id, address, &lists).await });
+                tokio::spawn(async move { delivered.update(&peers, id, address, &lists).await });
             }
         }
     }

@@ -14,7 +14,6 @@ use crate::engine::event::Event;
 use crate::engine::recent::HistoryEnd;
 use crate::host::clock::wall_now;
 use crate::host::own_files;
-use crate::maps::CollectMap;
 
 const MODE: u32 = 0o700;
 /// A new file is started once the current one reaches this size.
@@ -39,7 +38,7 @@ pub(super) fn list(directory: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
         let name = path.file_name()?.to_str()?.strip_suffix(".jsonl")?;
         Some((name.parse().ok()?, path))
     };
-    Ok(found.filter_map(|entry| numbered(entry.ok()?.path())).collect_map())
+    Ok(found.filter_map(|entry| numbered(entry.ok()?.path())).collect())
 }
 
 /// Creates the directory if necessary, and finds the last event.

@@ -13,7 +13,6 @@ use crate::engine::credentials::CredentialChange;
 use crate::engine::fence::{FenceDevice, LeveledDevice};
 use crate::engine::standalone::INDEX_GAP;
 use crate::engine::{ClusterId, Command, Level, LogIndex, NodeId, Profile, State, Token, WallMillis, apply};
-use crate::maps::CollectMap;
 use crate::package::{NodeName, Package, PackageName};
 
 /// How far the old cluster's tokens may have risen after the backup: three `force-standalone`, and 2^32 log entries.
@@ -98,7 +97,7 @@ impl Settings {
             level: state.level,
             profile: cluster.profile,
             token: state.token_at(state.applied),
-            nodes: nodes.filter(|(_, settings)| *settings != NodeSettings::default()).collect_map(),
+            nodes: nodes.filter(|(_, settings)| *settings != NodeSettings::default()).collect(),
             packages: state.packages.values().map(|entry| entry.definition.clone()).collect(),
             retired_secrets: state.credentials.retired_secrets.clone(),
         })
@@ -238,7 +237,7 @@ impl NodeSettings {
         }
         if !self.capacities.is_empty() && self.capacities != now.capacities {
             let item = format!("capacities of {node}");
-            let capacities = self.capacities.iter().map(|(name, count)| (name.clone(), Some(*count))).collect_map();
+            let capacities = self.capacities.iter().map(|(name, count)| (name.clone(), Some(*count))).collect();
             if now.capacities.is_empty() {
                 plan.add(item, Command::SetCapacities { node: node.clone(), capacities });
             } else {

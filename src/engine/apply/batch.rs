@@ -10,7 +10,6 @@ use crate::engine::command::Entry;
 use crate::engine::planner::Observations;
 use crate::engine::preflight::update_outage;
 use crate::engine::{Command, LogIndex, Reply, State, WallMillis, apply};
-use crate::maps::CollectMap;
 use crate::package::{Package, PackageName};
 
 /// Changes to several packages.
@@ -38,7 +37,7 @@ pub(crate) struct BatchPlan {
 /// Orders a batch so that every package follows its dependencies, and the change that frees an address or device precedes the
 /// one that claims it.
 pub(crate) fn plan(mut state: State, batch: &Batch) -> BatchPlan {
-    let mut pending: BTreeMap<&PackageName, &Package> = batch.define.iter().map(|one| (&one.name, one)).collect_map();
+    let mut pending: BTreeMap<&PackageName, &Package> = batch.define.iter().map(|one| (&one.name, one)).collect();
     let mut deletions: BTreeSet<&PackageName> = batch.delete.iter().collect();
     let mut order = Vec::new();
     loop {

@@ -6,7 +6,6 @@ use itertools::Itertools;
 
 use super::step::listed;
 use crate::engine::State;
-use crate::maps::CollectMap;
 use crate::package::{NodeName, Package, PackageName};
 
 /// Returns one message for each constraint of `definition` that no placement could satisfy.
@@ -30,7 +29,7 @@ pub(super) fn unplaceable(state: &State, node: &NodeName) -> BTreeMap<PackageNam
     let listed = state.packages.values().map(|entry| &entry.definition).filter(|package| package.nodes.contains(node));
     listed
         .filter_map(|package| Some((package.name.clone(), no_suitable_node(state, &together(state, package))?)))
-        .collect_map()
+        .collect()
 }
 
 /// Looks up a definition, preferring the new one to the stored one.

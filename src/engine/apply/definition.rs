@@ -9,7 +9,6 @@ use crate::engine::event::EventKind;
 use crate::engine::marker::Marker;
 use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State, Token, wording};
-use crate::maps::CollectMap;
 use crate::package::kind::database_replacement;
 use crate::package::{NodeName, On, Package, PackageName};
 
@@ -112,7 +111,7 @@ fn new_entry(definition: &Package, revision: LogIndex, defined: Cause) -> Packag
         definition: definition.clone(),
         revision,
         desired: Desired::Halted,
-        eligibility: definition.nodes.iter().map(|node| (node.clone(), Eligibility::NotRun)).collect_map(),
+        eligibility: definition.nodes.iter().map(|node| (node.clone(), Eligibility::NotRun)).collect(),
         last_token: Token(0),
         owner: None,
         report: None,
@@ -147,7 +146,7 @@ fn redefined_entry(step: &Step, mut entry: PackageEntry, definition: &Package) -
 fn redefined_eligibility(entry: &PackageEntry, definition: &Package) -> BTreeMap<NodeName, Eligibility> {
     let of_added = if definition.wishes.all_nodes { entry.eligibility_of_new() } else { Eligibility::NotRun };
     let nodes = definition.nodes.iter();
-    nodes.map(|node| (node.clone(), entry.eligibility.get(node).unwrap_or(&of_added).clone())).collect_map()
+    nodes.map(|node| (node.clone(), entry.eligibility.get(node).unwrap_or(&of_added).clone())).collect()
 }
 
 /// Whether `node` is a member that the definition lists.

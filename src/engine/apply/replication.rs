@@ -9,7 +9,6 @@ use crate::engine::replication::{
 };
 use crate::engine::state::Desired;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State};
-use crate::maps::CollectMap;
 use crate::package::kind::{PostgresqlResource, Replicated, ReplicationMode};
 use crate::package::{NodeName, Package, PackageName};
 
@@ -47,7 +46,7 @@ pub(super) fn change(
         if group.primary().is_none_or(|claim| claim.binding.token != *token) {
             return Err(refused(format!("this node is no longer the primary of '{package}'")));
         }
-        let in_sync = group.in_sync().filter_map(|node| Some((node, group.copy(node).id?))).collect_map();
+        let in_sync = group.in_sync().filter_map(|node| Some((node, group.copy(node).id?))).collect();
         let is_adoptable = group.manages_files && step.state.supports(Feature::CopyAdoption);
         step.state.change_copy_history(package, |history| {
             history.final_position = Some(position.unwrap_or(UNKNOWN_POSITION));

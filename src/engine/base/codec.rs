@@ -6,8 +6,6 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::message_pack;
-
 /// Version of the envelope and its contents. Readers reject any other version.
 pub const VERSION: u8 = 1;
 
@@ -38,8 +36,11 @@ pub enum DecodeError {
 
 /// Encodes a value for the wire, without an envelope.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut serializer = rmp_serde::Serializer::new(&mut bytes).with_struct_map().with_human_readable();
     // Encoding into memory fails only for types that refuse to be serialized; ours do not, and tests cover each.
-    message_pack::writer::to_vec(value).expect("our own types serialize")
+    value.serialize(&mut serializer).expect("our own types serialize");
+    bytes
 }
 
 /// Decodes the output of [`encode`].
@@ -47,7 +48,9 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 /// # Errors
 /// [`DecodeError::Form`] when the bytes are not such a value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    message_pack::read(&mut &*bytes).map_err(|e| DecodeError::Form(e.to_string()))
+    // rmp-serde limits the depth of nesting, and trusts no declared length.
+    T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable())
+        .map_err(|e| DecodeError::Form(e.to_string()))
 }
 
 /// Encodes a value for disk: version, CRC-32, value.
@@ -107,6 +110,13 @@ mod tests {
             let mut bad = sealed.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             assert!(open::<Resource>(&bad).is_err(), "bit {bit}");
+        }
+    }
+    #[test]
+    fn excessive_depth_and_false_lengths_are_errors() {
+        let huge = [0xff; 4];
+        for bytes in [vec![0x91; 5000], [&[0xdb], &huge[..], b"a"].concat(), [&[0xdd], &huge[..], &[1]].concat()] {
+            assert!(decode::<serde_json::Value>(&bytes).is_err(), "{:x}", bytes[0]);
         }
     }
 }

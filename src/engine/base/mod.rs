@@ -2,13 +2,12 @@
 //!
 //! - [`ids`] and [`time`]: identifiers, and a type for each clock. [`profile`]: the timing profiles.
 //! - `backoff`: exponential backoff. [`lane`]: limits concurrent starts.
-//! - [`codec`], [`message_pack`] and [`frame`]: encoding, decoding and framing for disk and network.
+//! - [`codec`] and [`frame`]: encoding, decoding and framing for disk and network.
 
 pub(crate) mod backoff;
 pub mod codec;
 pub mod frame;
 pub mod ids;
 pub mod lane;
-pub mod message_pack;
 pub mod profile;
 pub mod time;

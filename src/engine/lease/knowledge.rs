@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{Incarnation, LogIndex, NodeId, Nonce, SessionId, SetId, State};
-use crate::maps::CollectMap;
 use crate::package::Millis;
 
 /// An effect of a log entry that keepers must know.
@@ -89,8 +88,8 @@ impl Knowledge {
                     let timed = state.timed(*id);
                     (*id, KnownSession { node: s.node, nonce: s.nonce, ttl: s.ttl, timed })
                 })
-                .collect_map(),
-            voters: state.voter_lives.iter().map(|(id, l)| (*id, (l.nonce, l.incarnation))).collect_map(),
+                .collect(),
+            voters: state.voter_lives.iter().map(|(id, l)| (*id, (l.nonce, l.incarnation))).collect(),
         }
     }
 

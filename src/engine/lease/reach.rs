@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::majority;
 use crate::engine::{NodeId, State, VoterTime};
-use crate::maps::CollectMap;
 
 /// How long a host's report is valid, measured from the request. It exceeds the slowest reply, so that all hosts'
 /// reports overlap, yet is short enough that a dead keeper soon stops counting as ready.
@@ -47,7 +46,7 @@ impl Reach {
 
     /// The keepers that each host reached.
     pub fn reached(&self) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
-        self.reports.iter().map(|(host, report)| (*host, report.keepers.keys().copied().collect())).collect_map()
+        self.reports.iter().map(|(host, report)| (*host, report.keepers.keys().copied().collect())).collect()
     }
 }
 

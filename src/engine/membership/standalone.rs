@@ -19,7 +19,6 @@ use crate::engine::fence::{FenceAction, Fencing};
 use crate::engine::replication::Group;
 use crate::engine::state::{Cause, Cluster, DatagramKey, Node, State};
 use crate::engine::{ClusterId, LogIndex, NodeId, WallMillis, wording};
-use crate::maps::CollectMap;
 use crate::package::NodeName;
 
 /// How far the new cluster's log starts beyond the last known index of the old one. The gap exceeds the entries, and so
@@ -190,12 +189,12 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         nodes: [(me, Node::clone(node))].into(),
         raft_voters: [me].into(),
         removed: state.removed.clone(),
-        watchdogs: state.watchdogs.get(&me).map(|own| (me, own.clone())).into_iter().collect_map(),
-        interfaces: state.interfaces.get(&me).map(|own| (me, own.clone())).into_iter().collect_map(),
-        contested: state.contested.get(&me).map(|own| (me, own.clone())).into_iter().collect_map(),
+        watchdogs: state.watchdogs.get(&me).map(|own| (me, own.clone())).into_iter().collect(),
+        interfaces: state.interfaces.get(&me).map(|own| (me, own.clone())).into_iter().collect(),
+        contested: state.contested.get(&me).map(|own| (me, own.clone())).into_iter().collect(),
         level: state.level,
         token_offset: state.token_offset,
-        http: state.http.get(&me).map(|own| (me, *own)).into_iter().collect_map(),
+        http: state.http.get(&me).map(|own| (me, *own)).into_iter().collect(),
         fence_devices: state.fence_devices.clone(),
         added_fence_devices: state.added_fence_devices.clone(),
         down: [(me, wall)].into(),
@@ -218,7 +217,7 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         let devices = standalone.formers.keys().filter(|id| state.fence_devices.contains_key(id));
         let ordered =
             |id: &NodeId| (*id, Fencing { ordered: Some(FenceAction::Off), since: wall, ..Fencing::default() });
-        next.fencing = devices.map(ordered).collect_map();
+        next.fencing = devices.map(ordered).collect();
     }
     let why = wording::forced_standalone(state.level, &node.name, cluster, &by, state.raft_voters.len(), old.id);
     let known = |id: &NodeId| next.nodes.contains_key(id) || standalone.formers.contains_key(id);
@@ -248,7 +247,7 @@ fn former_members(state: &State, me: NodeId) -> BTreeMap<NodeId, Former> {
     let earlier = state.standalone.iter().flat_map(|standalone| standalone.formers.clone());
     let now = state.nodes.iter().filter(|(id, _)| **id != me);
     let now = now.map(|(id, n)| (*id, Former { name: n.name.clone(), address: n.address, off: None }));
-    earlier.chain(now).collect_map()
+    earlier.chain(now).collect()
 }
 
 /// Clears all ownerships and notes each last known owner. The last tokens are kept; later ones are larger.

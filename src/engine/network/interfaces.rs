@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::engine::apply::clip;
 use crate::engine::marker::Marker;
 use crate::engine::{Level, wording};
-use crate::maps::CollectMap;
 use crate::package::{NodeName, Package};
 
 /// Maximum number of interfaces, and of addresses, stored per node.
@@ -40,7 +39,7 @@ impl DeadInterfaces {
     /// Copies a keeper's findings, dropping those that exceed the limits.
     pub fn new(found: &BTreeMap<String, String>) -> Self {
         let named = found.iter().filter(|(name, _)| name.len() <= NAME_MAX_BYTES).take(KEPT_MAX);
-        Self(named.map(|(name, why)| (name.clone(), clip(why))).collect_map())
+        Self(named.map(|(name, why)| (name.clone(), clip(why))).collect())
     }
 
     /// Adds addresses that do not answer a ping.
@@ -94,7 +93,7 @@ pub struct ContestedAddresses(BTreeMap<IpAddr, String>);
 impl ContestedAddresses {
     /// Copies a keeper's findings, dropping those that exceed the limits.
     pub fn new(heard: &BTreeMap<IpAddr, String>) -> Self {
-        Self(heard.iter().take(KEPT_MAX).map(|(address, by)| (*address, clip(by))).collect_map())
+        Self(heard.iter().take(KEPT_MAX).map(|(address, by)| (*address, clip(by))).collect())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -127,10 +127,9 @@ fn copy_command(differences: &FileDifferences, primary: &str, package: &str) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::maps::CollectMap;
 
     fn compare(ours: &[(&str, u32)], theirs: &[(&str, u32)]) -> FileDifferences {
-        let map = |files: &[(&str, u32)]| files.iter().map(|(path, sum)| ((*path).to_owned(), *sum)).collect_map();
+        let map = |files: &[(&str, u32)]| files.iter().map(|(path, sum)| ((*path).to_owned(), *sum)).collect();
         differences(&map(ours), &map(theirs))
     }
 

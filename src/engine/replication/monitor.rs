@@ -11,7 +11,6 @@ use super::{
 use crate::engine::apply::clip;
 use crate::engine::backoff::Backoff;
 use crate::engine::{Command, Feature, NodeId, State, VoterTime};
-use crate::maps::CollectMap;
 use crate::package::PackageName;
 use crate::package::kind::ReplicationMode;
 
@@ -234,7 +233,7 @@ impl Monitor {
             .into_iter()
             .chain(asynchronous)
             .map(|(node, at)| (node, positions.current.saturating_sub(at)))
-            .collect_map();
+            .collect();
         let has_jumped = lags.iter().any(|(node, lag)| {
             let stored = group.copy(*node).lag.unwrap_or_default();
             lag.abs_diff(stored) >= LAG_STEP_BYTES.max(stored / 2)

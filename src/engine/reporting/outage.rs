@@ -20,7 +20,6 @@ use crate::engine::serving::Service;
 use crate::engine::state::{Desired, PackageEntry};
 use crate::engine::view::explained_view;
 use crate::engine::{NodeId, State};
-use crate::maps::CollectMap;
 use crate::package::{NodeName, PackageName};
 
 /// Downtime after which an outage is reported. A restart or failover normally takes less.
@@ -76,7 +75,7 @@ impl OutageDetector {
     /// Advances the timers and returns the changes to record.
     pub(crate) fn advance(&mut self, state: &State, notes: &[Note], elapsed: Duration) -> Vec<OutageChange> {
         let conditions: BTreeMap<_, _> =
-            state.packages.values().flat_map(|entry| conditions(state, entry, notes)).collect_map();
+            state.packages.values().flat_map(|entry| conditions(state, entry, notes)).collect();
         for outage in conditions.keys().chain(&state.outages) {
             self.timers.entry(outage.clone()).or_default();
         }

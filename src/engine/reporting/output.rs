@@ -1,6 +1,7 @@
 //! Quotes program output in pkgctl's messages. The output is enclosed in `‹…›`, so that it can be hidden from users who
 //! may not read it.
 
+use crate::display_control::is_display_control;
 use std::sync::LazyLock;
 
 use regex_lite::Regex;
@@ -14,12 +15,6 @@ static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(\x07|\x1b\\)|\x1b[ -/]*[0-~]")
         .expect("the pattern is valid")
 });
-
-/// Whether a character controls a terminal or the writing direction. Line feeds and tabs count as text.
-pub(crate) fn is_display_control(c: char) -> bool {
-    (c.is_control() && !matches!(c, '\n' | '\t'))
-        || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Removes escape sequences, and replaces other display controls with spaces.
 pub(crate) fn plain_text(text: &str) -> String {

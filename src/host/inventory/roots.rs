@@ -1,7 +1,7 @@
 //! Decides which files and directories of a package are compared.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use crate::host::units::bond::DROP_IN;
 use crate::host::units::files;

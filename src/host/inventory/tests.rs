@@ -12,7 +12,6 @@ use nix::sys::stat::Mode;
 use super::*;
 use crate::engine::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES};
 use crate::host::units::bond::DROP_IN;
-use crate::maps::CollectMap;
 
 const PATIENCE: Duration = Duration::from_secs(200);
 
@@ -22,7 +21,7 @@ fn entries(directory: &Path, key: u8) -> BTreeMap<String, FileEntry> {
     let root = Root { source: Source::Listed(name.clone()), mounts: vec![format!("{name}/storage")] };
     let walk = Walk::new(root, [key; 32], Arc::default());
     walk.run();
-    walk.entries().into_iter().map(|(path, entry)| (path.replacen(&name, "", 1), entry)).collect_map()
+    walk.entries().into_iter().map(|(path, entry)| (path.replacen(&name, "", 1), entry)).collect()
 }
 
 #[test]

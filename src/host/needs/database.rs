@@ -53,7 +53,7 @@ fn join_or_start(definition: String, intended: IntendedNetworks) -> Inspection {
     running.retain(|_, inspection| inspection.peek().is_none());
     let inspection =
         running.entry(definition.clone()).or_insert_with(|| inspect(definition, intended).boxed().shared());
-    crate::task::spawn(inspection.clone());
+    tokio::spawn(inspection.clone());
     inspection.clone()
 }
 

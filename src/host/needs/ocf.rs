@@ -12,7 +12,6 @@ use crate::engine::fence::secret::strike;
 use crate::host::clock::boot_now;
 use crate::host::command::{self, CommandOutcome, Keep};
 use crate::host::secrets;
-use crate::maps::CollectMap;
 use crate::package::kind::ocf::metadata;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::secret::variables;
@@ -47,7 +46,7 @@ pub(super) async fn examine(need: &Need, resource: &OcfResource, is_complete: bo
 
 /// The timeout that an agent recommends for `monitor`. The agent gets this process's environment.
 pub(super) async fn monitor_timeout(path: &str) -> Option<Millis> {
-    let environment = std::env::vars().collect_map();
+    let environment = std::env::vars().collect();
     let printed = read_metadata(path, &environment).await?;
     metadata::check(&printed, &BTreeMap::new()).monitor
 }

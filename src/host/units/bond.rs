@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use super::container;
 use crate::atomic_file::{AtomicFile, sync_parent};
 use crate::host::units::tag::Tag;
-use crate::maps::CollectMap;
 use crate::package::kind::systemd::is_timer;
 
 /// Not /run: the drop-in must survive a reboot, or the service could start without a lease.
@@ -193,7 +192,7 @@ pub(crate) fn all() -> Result<BTreeMap<String, Binding>, String> {
     Ok(units
         .filter(|unit| unit.ends_with(SERVICE) || is_timer(unit))
         .filter_map(|unit| Binding::of(&unit).map(|binding| (unit, binding)))
-        .collect_map())
+        .collect())
 }
 
 #[cfg(test)]

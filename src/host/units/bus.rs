@@ -322,7 +322,7 @@ impl Jobs {
     async fn of(manager: &UnitsProxy<'static>) -> UnitResult<Self> {
         let mut removed = manager.receive_job_removed().await.map_err(systemd_error)?;
         let (sender, ended) = broadcast::channel(JOBS_MAX);
-        let listener = crate::task::spawn(async move {
+        let listener = tokio::spawn(async move {
             while let Some(signal) = removed.next().await {
                 if let Ok(end) = signal.args() {
                     let _ = sender.send((end.job().clone(), end.result().clone()));

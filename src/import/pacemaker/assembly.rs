@@ -10,7 +10,6 @@ use super::source::Source;
 use crate::import::command::is_active;
 use crate::import::draft::{Draft, DraftSpec, Part, sanitize_name, unique_name};
 use crate::import::route::Route;
-use crate::maps::CollectMap;
 
 pub fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
     let mut names = BTreeSet::new();
@@ -153,7 +152,7 @@ fn start_order(model: &Model<'_>, units: &[usize]) -> Vec<usize> {
     let spans = || units.iter().map(|unit| resources.units[*unit].members.clone());
     let mut waits: BTreeMap<usize, BTreeSet<usize>> = spans()
         .flat_map(|span| span.clone().map(move |member| (member, (span.start..member).last().into_iter().collect())))
-        .collect_map();
+        .collect();
     for relation in relations.after.iter().chain(&relations.optional_after) {
         let first = relation.base.end - 1;
         if waits.contains_key(&first) && !relation.base.contains(&relation.dependent.start) {

@@ -12,7 +12,6 @@ use super::options::former_name;
 use super::values::score;
 use crate::import::Unread;
 use crate::import::draft::{Conversion, DraftSpec, ImportOutcome, Note};
-use crate::maps::CollectMap;
 
 pub type Element<'d> = Node<'d, 'd>;
 
@@ -72,7 +71,7 @@ impl<'d> Cib<'d> {
             file,
             root,
             line_ends: document.input_text().match_indices('\n').map(|(offset, _)| offset).collect(),
-            by_id: root.descendants().filter_map(|element| Some((element.attribute("id")?, element))).collect_map(),
+            by_id: root.descendants().filter_map(|element| Some((element.attribute("id")?, element))).collect(),
             consumed: RefCell::default(),
             covered: RefCell::default(),
             notes: RefCell::default(),

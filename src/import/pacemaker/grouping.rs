@@ -8,7 +8,6 @@ use super::relations::Relation;
 use super::resources::{Member, Outcome, Shape};
 use super::values::parse_bool;
 use crate::import::ImportOutcome;
-use crate::maps::CollectMap;
 
 /// A future package. Other packages are given by their index.
 #[derive(Default)]
@@ -112,11 +111,8 @@ pub fn groups(model: &Model<'_>) -> Vec<Group> {
     groups.retain(|group| {
         model.active(group.units.clone()).any(|member| model.resources.members[member].kind().is_some())
     });
-    let mut group_of: BTreeMap<usize, usize> = groups
-        .iter()
-        .zip(0..)
-        .flat_map(|(group, index)| group.units.iter().map(move |unit| (*unit, index)))
-        .collect_map();
+    let mut group_of: BTreeMap<usize, usize> =
+        groups.iter().zip(0..).flat_map(|(group, index)| group.units.iter().map(move |unit| (*unit, index))).collect();
     attach_clones(model, &mut groups, &mut group_of);
     for unit in (0..leaders.len()).filter(|unit| !group_of.contains_key(unit)) {
         if model.active([unit]).any(|member| !matches!(model.resources.members[member].outcome, Outcome::Missing)) {
@@ -234,7 +230,7 @@ fn relate(model: &Model<'_>, groups: &mut [Group], group_of: &BTreeMap<usize, us
         }
     }
 
-    let colocated: Graph = groups.iter().zip(0..).map(|(group, index)| (index, group.with.clone())).collect_map();
+    let colocated: Graph = groups.iter().zip(0..).map(|(group, index)| (index, group.with.clone())).collect();
     for relation in &relations.apart {
         let [from, to] = [&relation.dependent, &relation.base].map(|span| {
             let group = *group_of.get(&resources.unit_of(span))?;

@@ -66,7 +66,6 @@ use self::watchdog::Watchdog;
 use crate::engine::lease::{Knowledge, Message};
 use crate::engine::{HolderTime, LogIndex, NodeId};
 use crate::keeper_protocol::{Configuration, FromKeeper, Hosts, LeaseView};
-use crate::maps::CollectMap;
 use crate::package::Millis;
 
 /// The state of one keeper process.
@@ -235,7 +234,7 @@ impl Core {
             contested: self.contested.clone(),
             is_sought: self.is_sought(now.holder),
             answering: self.answering_voters(now.holder),
-            apart: self.apart.iter().map(|(node, at)| (*node, Millis::from(now.holder.since(*at)))).collect_map(),
+            apart: self.apart.iter().map(|(node, at)| (*node, Millis::from(now.holder.since(*at)))).collect(),
             ..self.own_session.view(now.holder)
         }
     }

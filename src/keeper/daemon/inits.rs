@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use super::{KeeperError, file};
 use crate::host::own_files;
 use crate::host::process::{Process, pid_of};
-use crate::host::procfs::StatLine;
+use crate::host::procfs::read_stat;
 
 const PRIVATE_MODE: u32 = 0o700;
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
@@ -91,7 +91,7 @@ fn running(name: &str) -> Option<Process> {
 
 /// When a process started, in clock ticks since the boot.
 fn start_time(pid: i32) -> io::Result<u64> {
-    StatLine::read(pid)?.start_time().ok_or_else(|| io::Error::other("no start time in /proc"))
+    Ok(read_stat(pid)?.starttime)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::{HolderTime, NodeId};
-use crate::maps::CollectMap;
 
 #[derive(Debug, Default)]
 pub(super) struct PartitionDetector {
@@ -46,7 +45,7 @@ impl PartitionDetector {
         // A node that is unreachable on every network is down.
         self.intervals.retain(|_, interval| now.since(interval.last) < min_outage);
         let apart = self.intervals.iter().filter(|(_, interval)| interval.last.since(interval.first) >= min_outage);
-        let apart: BTreeMap<_, _> = apart.map(|(node, interval)| (*node, interval.first)).collect_map();
+        let apart: BTreeMap<_, _> = apart.map(|(node, interval)| (*node, interval.first)).collect();
         (apart != self.reported).then(|| {
             self.reported.clone_from(&apart);
             apart

@@ -14,7 +14,6 @@ use super::worker::{Held, PACKETS_MAX, Phase, Worker};
 use crate::engine::HolderTime;
 use crate::host::arp_watch::{ArpWatch, Claim};
 use crate::host::tap::Mac;
-use crate::maps::CollectMap;
 
 /// Interval between probes during a conflict.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -153,7 +152,7 @@ impl Worker {
     /// Reports the set of conflicts if it has changed.
     pub fn report_conflicts(&mut self) {
         let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.conflict?.by?.to_string())));
-        let contested: BTreeMap<IpAddr, String> = contested.collect_map();
+        let contested: BTreeMap<IpAddr, String> = contested.collect();
         if contested != self.contested {
             self.contested.clone_from(&contested);
             self.emit(IpEvent::Contested(contested));

@@ -8,7 +8,6 @@ use ipnet::IpNet;
 
 use crate::engine::HolderTime;
 use crate::host::netlink::route::Link;
-use crate::maps::CollectMap;
 
 /// Debounce time. A shorter outage does not justify a failover, and a shorter recovery may not last.
 const SETTLES_AFTER: Duration = Duration::from_secs(1);
@@ -74,7 +73,7 @@ struct Health {
 
 impl Interfaces {
     pub fn of(links: Vec<Link>) -> Self {
-        Self { all: links.into_iter().map(|link| (link.index, link)).collect_map(), ..Self::default() }
+        Self { all: links.into_iter().map(|link| (link.index, link)).collect(), ..Self::default() }
     }
 
     /// Adds or updates an interface.
@@ -168,7 +167,7 @@ impl Interfaces {
             let found = Some(find(name.parse().ok()?)).filter(|found| !found.is_empty());
             Some((name.clone(), found.or_else(|| self.subnets.get(name).cloned())?))
         };
-        self.subnets = self.named.iter().filter_map(index).collect_map();
+        self.subnets = self.named.iter().filter_map(index).collect();
     }
 
     /// The interface whose state counts for a subnet: the worst one that holds an address, or else the one that a start would use.
@@ -189,7 +188,7 @@ impl Interfaces {
                     self.named(name).or_else(|| self.at(*holding.get(name)?)).or_else(|| self.on_subnet(name, holding));
                 (name.to_owned(), self.fault_of(link))
             })
-            .collect_map();
+            .collect();
         let before = self.reported();
         self.health.retain(|name, _| found.contains_key(name));
         for (name, fault) in found {
@@ -205,7 +204,7 @@ impl Interfaces {
     /// The reported faults, by interface name.
     pub fn reported(&self) -> BTreeMap<String, String> {
         let reported = self.health.iter().filter(|(_, health)| health.is_reported);
-        reported.filter_map(|(name, health)| Some((name.clone(), health.fault.as_ref()?.to_string()))).collect_map()
+        reported.filter_map(|(name, health)| Some((name.clone(), health.fault.as_ref()?.to_string()))).collect()
     }
 
     /// When [`Interfaces::take_changes`] must be called even without an event.

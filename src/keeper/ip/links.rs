@@ -19,7 +19,6 @@ use crate::host::netlink::route::{Address, FloatingAddress, Link, host_prefix};
 use crate::host::netlink::secondaries::promote_secondaries;
 use crate::host::netlink::watch::Change;
 use crate::keeper_protocol::Place;
-use crate::maps::CollectMap;
 
 /// An address that is deleted more often than this within [`RESTORE_WINDOW`] is abandoned.
 const RESTORES_MAX: u32 = 20;
@@ -92,7 +91,7 @@ impl Worker {
     /// Reports the set of failed interfaces if it has changed.
     pub fn report_interfaces(&mut self) {
         let holding: BTreeMap<&str, u32> =
-            self.held.values().map(|held| (held.ip.device.as_str(), held.link.index)).collect_map();
+            self.held.values().map(|held| (held.ip.device.as_str(), held.link.index)).collect();
         let now = self.clock.now();
         let before = self.interfaces.reported();
         let Some(dead) = self.interfaces.take_changes(&holding, now) else { return };

@@ -11,7 +11,6 @@ use nix::unistd::{Pid, getpid, getppid};
 
 use crate::host::block::{self, DeviceNumber};
 use crate::host::mounts::{self, Mounted};
-use crate::maps::CollectMap;
 use crate::package::group_of;
 
 /// Maximum holders listed in a message. The rest are counted.
@@ -91,7 +90,7 @@ pub(super) fn users_of(mount: &Mounted) -> BTreeMap<Pid, String> {
         .filter(|process| ![1, getppid().as_raw(), getpid().as_raw()].contains(&process.pid))
         .filter(|process| process.uses(Path::new(&mount.point)).is_some() && sees_mount(process))
         .map(|process| (Pid::from_raw(process.pid), process.name()))
-        .collect_map()
+        .collect()
 }
 
 /// Describes the users of a device: mounts in any namespace, stacked devices, and processes that have it open.

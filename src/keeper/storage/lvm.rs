@@ -52,7 +52,7 @@ fn is_true(field: &str) -> bool {
 impl Group {
     /// Parses the output of `vgs --reportformat json` for [`FIELDS`]. Returns `None` if it contains no group.
     pub fn read(json: &str) -> Option<Self> {
-        let reports: Reports = serde_json::from_slice(json.as_bytes()).ok()?;
+        let reports: Reports = serde_json::from_str(&json).ok()?;
         let rows: Vec<Row> = reports.report.into_iter().flat_map(BTreeMap::into_values).flatten().collect();
         let first = rows.first()?;
         let mut group = Self {

@@ -235,7 +235,7 @@ impl DemoCluster {
     fn json(&self, node: &str, words: &[&str]) -> Option<Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let said = self.verb(node, &words).ok()?;
-        let value: Value = said.lines().find_map(|line| serde_json::from_slice(line.as_bytes()).ok())?;
+        let value: Value = said.lines().find_map(|line| serde_json::from_str(&line).ok())?;
         (value["stale"] != true).then_some(value)
     }
 

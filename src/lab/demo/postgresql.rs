@@ -147,7 +147,7 @@ impl DatabaseCluster {
 
 fn is_in_sync(cluster: &DemoCluster) -> bool {
     let said = cluster.verb("n3", &["replica", "status", PACKAGE, "--json"]).unwrap_or_default();
-    let status: Value = serde_json::from_slice(said.as_bytes()).unwrap_or_default();
+    let status: Value = serde_json::from_str(&said).unwrap_or_default();
     let is_healthy = |copy: &Value| copy["status"] == "in_sync" && copy["role"] != "stopped";
     status["replicas"].as_array().is_some_and(|copies| copies.iter().all(is_healthy))
 }

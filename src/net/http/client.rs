@@ -7,10 +7,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap};
+use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
+use tokio_util::io::StreamReader;
 
 use hyper::{Method, Request, Response, Uri};
 use hyper_util::rt::TokioIo;
@@ -163,7 +167,7 @@ impl Endpoint {
         let asking = self.exchange_within(call.connect_within, call.request()?);
         let answer = timeout(call.within, asking).await.map_err(late)??;
         let status = answer.status().as_u16();
-        Ok((status, Lines { body: answer.into_body(), buffer: Vec::new(), ended: false }))
+        Ok((status, Lines::new(answer.into_body())))
     }
 
     /// Sends a request unchanged, except for a default `Host` header, and leaves the response body unread. Followers
@@ -192,7 +196,7 @@ impl Endpoint {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
         // The task ends with the response body, or when body and sender are dropped. The sender also reports its
         // errors.
-        crate::task::spawn(connection);
+        tokio::spawn(connection);
         sender.send_request(request).await.map_err(lost)
     }
 
@@ -258,47 +262,27 @@ fn no_socket(path: &std::path::Path, error: &io::Error) -> String {
 }
 
 /// A streamed response, read line by line.
-#[derive(Debug)]
-pub struct Lines {
-    body: Incoming,
-    buffer: Vec<u8>,
-    ended: bool,
-}
+pub struct Lines(FramedRead<StreamReader<BoxStream<'static, io::Result<Bytes>>, Bytes>, LinesCodec>);
 
 impl Lines {
+    fn new(body: Incoming) -> Self {
+        let chunks = body.into_data_stream().map_err(|e| io::Error::other(cause(&e).to_string())).boxed();
+        Self(FramedRead::new(StreamReader::new(chunks), LinesCodec::new_with_max_length(LINE_MAX_BYTES)))
+    }
+
     /// The next line without its terminator, or `None` at the end of the response. It has no timeout and is
     /// cancel-safe.
     ///
     /// # Errors
     /// [`HttpError::Lost`] if the response was interrupted or a line exceeds [`LINE_MAX_BYTES`].
     pub async fn next(&mut self) -> Result<Option<String>, HttpError> {
-        loop {
-            if let Some(end) = self.buffer.iter().position(|b| *b == b'\n') {
-                let line: Vec<u8> = self.buffer.drain(..=end).collect();
-                return Ok(Some(text(&line[..end])));
+        let why = match self.0.try_next().await {
+            Ok(line) => return Ok(line),
+            Err(LinesCodecError::MaxLineLengthExceeded) => {
+                format!("the agent sent a line of more than {LINE_MAX_BYTES} bytes")
             }
-            if self.ended {
-                let rest = std::mem::take(&mut self.buffer);
-                return Ok((!rest.is_empty()).then(|| text(&rest)));
-            }
-            if self.buffer.len() > LINE_MAX_BYTES {
-                return Err(HttpError::Lost {
-                    why: format!("the agent sent a line of more than {LINE_MAX_BYTES} bytes"),
-                });
-            }
-            match self.body.frame().await {
-                Some(Ok(frame)) => self.buffer.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
-                Some(Err(e)) => {
-                    return Err(HttpError::Lost {
-                        why: format!("the agent's response was interrupted: {}", cause(&e)),
-                    });
-                }
-                None => self.ended = true,
-            }
-        }
+            Err(LinesCodecError::Io(e)) => format!("the agent's response was interrupted: {e}"),
+        };
+        Err(HttpError::Lost { why })
     }
-}
-
-fn text(line: &[u8]) -> String {
-    String::from_utf8_lossy(line.trim_suffix(b"\r")).into_owned()
 }

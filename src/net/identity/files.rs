@@ -130,7 +130,7 @@ impl IdentityDir {
 
     fn pending(&self) -> Result<Option<IdentityFiles>, IdentityError> {
         let path = self.pending_file();
-        let pending = read_private(&path)?.map(|text| serde_json::from_slice(text.as_bytes())).transpose();
+        let pending = read_private(&path)?.map(|text| serde_json::from_str(&text)).transpose();
         pending.map_err(|error| self.damaged(&path, &error))
     }
 

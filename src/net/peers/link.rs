@@ -137,7 +137,7 @@ impl Link {
             sent = true;
             let (answer, answered) = oneshot::channel();
             let give_up = within.saturating_add(self.timeouts.linger);
-            crate::task::spawn(self.clone().exchange(connection, call, body, give_up, answer));
+            tokio::spawn(self.clone().exchange(connection, call, body, give_up, answer));
             let lost = |_| Err("the agent is stopping".to_string());
             answered.await.unwrap_or_else(lost).map_err(|why| PeerError::Broken { node, why })
         };
@@ -207,7 +207,7 @@ impl Link {
         while state.connecting < CONNECTING_MAX.min(state.waiting.len()) {
             let Ok(slot) = self.slots.clone().try_acquire_owned() else { break };
             state.connecting += 1;
-            crate::task::spawn(self.clone().connect(slot));
+            tokio::spawn(self.clone().connect(slot));
         }
     }
 

@@ -7,6 +7,7 @@ use toml::de::DeTable;
 
 use super::repair::{self, Damage};
 use super::report::Found;
+use crate::display_control::changes_direction;
 use crate::package::pasted;
 use crate::package::problem::{Problem, Problems};
 use crate::package::secret::mask_line;
@@ -99,7 +100,7 @@ pub(super) fn place(lines: &[String], line: usize, column: usize, width: usize, 
 /// Replaces control and text-direction characters, which would distort an excerpt on a terminal. Columns are preserved.
 fn printable(c: char) -> char {
     match c {
-        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '\u{fffd}',
+        c if changes_direction(c) => '\u{fffd}',
         c if c.is_control() => ' ',
         c => c,
     }

@@ -18,7 +18,6 @@ use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
-use crate::maps::CollectMap;
 use crate::package::file::keys::kind_of;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -145,7 +144,7 @@ impl Verbs for OcfResource {
             ("HA_LOGFACILITY", "none"),
         ];
         let mut all: BTreeMap<String, String> =
-            fixed.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map();
+            fixed.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         all.insert("OCF_RESKEY_CRM_meta_timeout".to_owned(), within.0.to_string());
         all.extend(self.parameters.iter().map(|(name, value)| (format!("OCF_RESKEY_{name}"), value.clone())));
         all

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::command::Entry;
 use crate::engine::{NodeId, Reply};
-use crate::maps::CollectMap;
 use crate::raft::record::{LogMark, LogRecord, Member, Membership, Payload, Vote};
 use crate::raft::store::snapshot::{SnapshotFile, SnapshotHead};
 
@@ -133,7 +132,7 @@ pub fn vote_of(vote: Vote) -> RaftVote {
 pub fn membership(from: &Members) -> Membership {
     Membership {
         configs: from.get_joint_config().iter().map(|set| set.iter().map(|id| NodeId(*id)).collect()).collect(),
-        members: from.nodes().map(|(id, member)| (NodeId(*id), *member)).collect_map(),
+        members: from.nodes().map(|(id, member)| (NodeId(*id), *member)).collect(),
     }
 }
 
@@ -146,8 +145,7 @@ pub fn membership_of(from: &Membership) -> Result<Members, String> {
         return Ok(Members::default());
     }
     let configs = from.configs.iter().map(|set| set.iter().map(|id| id.0).collect()).collect();
-    let members: std::collections::BTreeMap<u64, Member> =
-        from.members.iter().map(|(id, at)| (id.0, *at)).collect_map();
+    let members: std::collections::BTreeMap<u64, Member> = from.members.iter().map(|(id, at)| (id.0, *at)).collect();
     Members::new(configs, members).map_err(|e| format!("membership: {e}"))
 }
 

@@ -68,7 +68,7 @@ impl Identity {
             Err(e) => return Err(OpenError::io(&path, "reading it", &e)),
         };
         let damaged = |what: String| OpenError::Damaged { dir: dir.into(), what: format!("{IDENTITY_FILE}: {what}") };
-        let file: NodeFile = serde_json::from_slice(text.as_bytes()).map_err(|e| damaged(e.to_string()))?;
+        let file: NodeFile = serde_json::from_str(&text).map_err(|e| damaged(e.to_string()))?;
         if file.version != VERSION {
             return Err(damaged(format!(
                 "the file has version {}, but this release reads version {VERSION}",

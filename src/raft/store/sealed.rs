@@ -1,17 +1,17 @@
 //! Streams values to and from files in the sealed format of `engine::codec`, avoiding a second copy in memory.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::FileExt;
 
+use rmp_serde::{decode, encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::disk::{Disk, Part};
 use crate::engine::codec::{DecodeError, ENVELOPE_BYTES, VERSION};
-use crate::engine::message_pack::{self, Source};
 
-/// The size of the read buffer.
+/// The size of the buffers for reading and writing.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writes a value to an empty file and returns the file's size. Does not sync.
@@ -19,14 +19,15 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// # Errors
 /// Any I/O error.
 pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Result<u64> {
-    let mut body = ChecksumWriter { file, disk, at: ENVELOPE_BYTES as u64, sum: crc32fast::Hasher::new() };
-    let mut written = Ok(());
-    let encoded = message_pack::writer::stream(value, &mut |chunk| {
-        written = body.write(chunk);
-        written.is_ok()
-    });
-    written?;
-    encoded.map_err(io::Error::other)?;
+    let body = ChecksumWriter { file, disk, at: ENVELOPE_BYTES as u64, sum: crc32fast::Hasher::new() };
+    let mut body = BufWriter::with_capacity(BUFFER_BYTES, body);
+    match value.serialize(&mut rmp_serde::Serializer::new(&mut body).with_struct_map().with_human_readable()) {
+        Ok(()) => {}
+        // The caller tells a full disk from other failures.
+        Err(encode::Error::InvalidValueWrite(error)) => return Err(error.into()),
+        Err(error) => return Err(io::Error::other(error)),
+    }
+    let body = body.into_inner()?;
     let mut envelope = [VERSION; ENVELOPE_BYTES];
     envelope[1..].copy_from_slice(&body.sum.finalize().to_be_bytes());
     file.write_all_at(&envelope, 0)?;
@@ -40,24 +41,15 @@ pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Resul
 pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
     check(file)?;
     let from = BufReader::with_capacity(BUFFER_BYTES, OffsetReader { file, at: ENVELOPE_BYTES as u64 });
-    let mut body = Body { from, error: None };
-    message_pack::read(&mut body).map_err(|e| match body.error {
-        Some(error) if error.raw_os_error().is_some() => error,
-        _ => damaged(&DecodeError::Form(e.to_string())),
-    })
-}
-
-/// The decoder's input: the bytes after the envelope.
-struct Body<'a> {
-    from: BufReader<OffsetReader<'a>>,
-    /// The original I/O error, which the decoder reports only as end of input.
-    error: Option<io::Error>,
-}
-
-impl Source for Body<'_> {
-    fn fill(&mut self, into: &mut [u8]) -> bool {
-        self.error = self.from.read_exact(into).err();
-        self.error.is_none()
+    match T::deserialize(&mut rmp_serde::Deserializer::new(from).with_human_readable()) {
+        Ok(value) => Ok(value),
+        // A disk that fails is no evidence of a damaged file.
+        Err(decode::Error::InvalidMarkerRead(error) | decode::Error::InvalidDataRead(error))
+            if error.raw_os_error().is_some() =>
+        {
+            Err(error)
+        }
+        Err(error) => Err(damaged(&DecodeError::Form(error.to_string()))),
     }
 }
 
@@ -97,12 +89,16 @@ struct ChecksumWriter<'a> {
     sum: crc32fast::Hasher,
 }
 
-impl ChecksumWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+impl Write for ChecksumWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.disk.admit(Part::Snapshot, bytes.len())?;
         self.file.write_all_at(bytes, self.at)?;
         self.at += bytes.len() as u64;
         self.sum.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }

@@ -33,7 +33,6 @@ use super::tool;
 use crate::engine::replication::{Barrier, Content, CopyId, Follower, Orders, Positions, Role, SyncState};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
-use crate::maps::CollectMap;
 use crate::package::kind::DrbdResource;
 use crate::package::kind::drbd::DRBDADM;
 
@@ -317,7 +316,7 @@ impl Driver for Drbd {
         let mirrored = if is_mirroring { orders.wait_for.as_slice() } else { &[] };
         let followers = mirrored.iter().map(|member| (member.id, Follower::default()));
         self.shared.observe(|seen| {
-            seen.record(Positions { followers: followers.collect_map(), ..Positions::default() });
+            seen.record(Positions { followers: followers.collect(), ..Positions::default() });
             seen.barrier = Some(Barrier { revision: orders.revision, position: 0 });
         });
         config?;

@@ -50,7 +50,7 @@ pub(super) struct Adopted {
 
 /// The entry point of `pkgctl replica-adopter`. It prints the copy's id or the reason for the refusal, as JSON.
 pub fn run(_arguments: &[OsString]) -> ExitCode {
-    let adoption = std::env::var(ADOPTION_VARIABLE).ok().and_then(|text| serde_json::from_slice(text.as_bytes()).ok());
+    let adoption = std::env::var(ADOPTION_VARIABLE).ok().and_then(|text| serde_json::from_str(&text).ok());
     let Some(adoption) = adoption else {
         eprintln!("pkgctl replica-adopter is an internal command started by the agent; nothing was done");
         return ExitCode::from(2);

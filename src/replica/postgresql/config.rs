@@ -12,7 +12,6 @@ use super::process::Start;
 use super::sql::connection_value;
 use super::wal::{Control, ControlState, Wal};
 use crate::engine::replication::{CopyId, Orders, Password, Upstream};
-use crate::maps::CollectMap;
 use crate::replica::tool;
 
 /// In the work directory.
@@ -78,22 +77,19 @@ impl Postgresql {
             tool::run(self.site.program("pg_controldata").arg("-D").arg(&self.site.directory.data), TOOL_LIMIT).await?;
         let control = control.output()?;
         let values = control.lines().filter_map(|line| line.split_once(':'));
-        Ok(values.map(|(label, value)| (label.to_owned(), value.trim().to_owned())).collect_map())
+        Ok(values.map(|(label, value)| (label.to_owned(), value.trim().to_owned())).collect())
     }
 
     /// The settings that the last primary ran with, by their labels in the output of `pg_controldata`.
     pub(super) async fn control_settings(&self) -> Result<BTreeMap<String, String>> {
         let values = self.control_values().await?.into_iter();
-        Ok(values.filter_map(|(label, value)| Some((label.strip_suffix(" setting")?.to_owned(), value))).collect_map())
+        Ok(values.filter_map(|(label, value)| Some((label.strip_suffix(" setting")?.to_owned(), value))).collect())
     }
 
     /// The limits that the last primary ran with.
     pub(super) async fn required_limits(&self) -> Result<BTreeMap<&'static str, u32>> {
         let settings = self.control_settings().await?;
-        Ok(LIMITS
-            .into_iter()
-            .filter_map(|(name, label)| Some((name, settings.get(label)?.parse().ok()?)))
-            .collect_map())
+        Ok(LIMITS.into_iter().filter_map(|(name, label)| Some((name, settings.get(label)?.parse().ok()?))).collect())
     }
 
     /// The limits that a server has to run with although they are configured lower.

@@ -158,7 +158,6 @@ mod tests {
 
     use super::super::access::block;
     use super::*;
-    use crate::maps::CollectMap;
 
     /// The checksums of these files, by their relative names.
     fn checksums(files: &[(&str, &str)]) -> BTreeMap<String, u32> {
@@ -169,7 +168,7 @@ mod tests {
         }
         let ConfigurationFiles::Checksums(checksums) = of_files(config.path()) else { panic!("unreadable") };
         let prefix = format!("{}/", config.path().display());
-        checksums.into_iter().map(|(name, checksum)| (name.replace(&prefix, ""), checksum)).collect_map()
+        checksums.into_iter().map(|(name, checksum)| (name.replace(&prefix, ""), checksum)).collect()
     }
 
     #[test]

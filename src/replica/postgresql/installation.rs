@@ -10,7 +10,6 @@ use nix::unistd::{User, getuid};
 use tokio::process::Command;
 
 use super::directory::Directory;
-use crate::maps::CollectMap;
 use crate::package::kind::PostgresqlResource;
 use crate::replica::tool;
 
@@ -71,7 +70,7 @@ impl Installation {
     /// The contents of one of Debian's files beside `postgresql.conf`.
     pub(super) fn assignments(&self, file: &str) -> BTreeMap<String, String> {
         let text = std::fs::read(self.directory.config.join(file)).unwrap_or_default();
-        String::from_utf8_lossy(&text).lines().filter_map(assignment).collect_map()
+        String::from_utf8_lossy(&text).lines().filter_map(assignment).collect()
     }
 }
 

@@ -12,7 +12,6 @@ use anyhow::{Context, Result, ensure};
 use super::directory::{Directory, birth_time, names, remove_all, sync_parent};
 use super::wal::is_segment_name;
 use super::{relations, write_monitor};
-use crate::maps::CollectMap;
 
 /// The links in a data directory, such as `pg_tblspc/16384`, with their targets.
 pub(super) type Links = BTreeMap<String, PathBuf>;
@@ -59,7 +58,7 @@ pub(super) fn links(data: &Path) -> Links {
         let path = data.join(&name);
         Some((name, path.parent()?.join(fs::read_link(&path).ok()?)))
     };
-    tablespaces.chain([WAL.to_owned()]).filter_map(link).collect_map()
+    tablespaces.chain([WAL.to_owned()]).filter_map(link).collect()
 }
 
 /// The links that PostgreSQL creates, or replaces, when it first starts a backup. A tar backup has these instead of real ones.

@@ -212,7 +212,7 @@ impl Postgresql {
         }
         if let Some(socket) = self.read_socket.take() {
             let until = self.readable_until.clone();
-            crate::task::spawn_local(health_port::serve(socket, move || until.get() > Some(boot_now())));
+            tokio::task::spawn_local(health_port::serve(socket, move || until.get() > Some(boot_now())));
         }
     }
 
@@ -283,7 +283,7 @@ impl Driver for Postgresql {
 /// Runs concurrently with the passes until the handle is dropped.
 fn in_background<T: 'static>(work: impl Future<Output = T> + 'static) -> RemoteHandle<T> {
     let (task, handle) = work.remote_handle();
-    crate::task::spawn_local(task);
+    tokio::task::spawn_local(task);
     handle
 }
 

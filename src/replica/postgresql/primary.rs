@@ -20,7 +20,6 @@ use super::{Postgresql, in_background};
 use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Password, Positions};
 use crate::host::clock::boot_now;
-use crate::maps::CollectMap;
 use crate::replica::driver::{Resigned, SOON, STEADY};
 
 pub(super) const POLL: Duration = Duration::from_millis(5);
@@ -172,7 +171,7 @@ impl Postgresql {
             let follower = Follower { flushed: sender.flushed?, replayed: sender.replayed? };
             (sender.is_sync || !members.contains(&id)).then_some((id, follower))
         };
-        let followers: BTreeMap<_, _> = status.senders.iter().flatten().filter_map(follower).collect_map();
+        let followers: BTreeMap<_, _> = status.senders.iter().flatten().filter_map(follower).collect();
         let previous = std::mem::replace(&mut self.leadership.followers, followers.clone());
         let is_stalled = |id| {
             followers.get(id).is_none_or(|it| {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::access::AccessRules;
 use super::relations::InventoryCache;
 use super::sql::{Link, QUICK};
-use super::{Postgresql, locations, numbering, origin, relocation};
+use super::{Postgresql, locations, numbering, relocation};
 use crate::engine::BootTime;
 use crate::engine::replication::{CopyId, Orders};
 use crate::host::clock::boot_now;

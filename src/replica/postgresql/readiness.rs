@@ -20,7 +20,6 @@ use super::{Postgresql, damage, in_background, relations};
 use crate::engine::BootTime;
 use crate::engine::replication::Shortfall;
 use crate::host::clock::boot_now;
-use crate::maps::CollectMap;
 
 const EVERY: Duration = Duration::from_secs(5);
 /// `DROP TABLESPACE` removes the directory before its link, so a defect counts only if it lasts this long.
@@ -181,8 +180,7 @@ async fn list(link: &mut Link) -> Result<Vec<String>> {
 
 async fn connect(mut link: Link, databases: &mut Databases) -> Result<()> {
     let names = list(&mut link).await?;
-    *databases =
-        names.into_iter().map(|name| (name.clone(), databases.remove(&name).unwrap_or_default())).collect_map();
+    *databases = names.into_iter().map(|name| (name.clone(), databases.remove(&name).unwrap_or_default())).collect();
     let mut due: Vec<_> = databases.iter_mut().collect();
     due.retain(|(_, it)| it.error.is_some() || it.tried.is_none_or(|at| at + CONNECT_EVERY <= boot_now()));
     due.sort_by_key(|(_, connection)| connection.tried);

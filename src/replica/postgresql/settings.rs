@@ -18,7 +18,6 @@ use super::{Postgresql, access};
 use crate::engine::BootTime;
 use crate::engine::replication::{Orders, Warning};
 use crate::host::clock::boot_now;
-use crate::maps::CollectMap;
 use crate::package::kind::Configuration;
 
 pub(super) type Settings = BTreeMap<String, String>;
@@ -156,7 +155,7 @@ fn setting(line: &[u8]) -> Option<(String, String)> {
 }
 
 fn parse(file: &[u8]) -> Settings {
-    file.split(|byte| *byte == b'\n').filter_map(setting).collect_map()
+    file.split(|byte| *byte == b'\n').filter_map(setting).collect()
 }
 
 /// Replaces settings in the contents of `postgresql.auto.conf`. The other lines may have any encoding.

@@ -119,7 +119,7 @@ impl Link {
             self.session.iter_mut().for_each(|session| query.clone_into(&mut session.prepared));
         }
         let row = self.execute("EXECUTE poll", QUICK).await?;
-        serde_json::from_slice(row.as_bytes()).context("unexpected result of a query")
+        serde_json::from_str(&row).context("unexpected result of a query")
     }
 }
 

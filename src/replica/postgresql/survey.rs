@@ -15,7 +15,6 @@ use super::{Postgresql, fingerprints, in_background, locations};
 use crate::engine::BootTime;
 use crate::engine::replication::{ConfigurationFiles, Warning};
 use crate::host::clock::boot_now;
-use crate::maps::CollectMap;
 
 const EVERY: Duration = Duration::from_secs(5);
 /// An error that makes the server ignore a whole file in a reload.
@@ -128,7 +127,7 @@ impl Postgresql {
         details.fingerprints = compared
             .into_iter()
             .map(|(name, value)| (name, crc32fast::hash(value.unwrap_or_default().as_bytes())))
-            .collect_map();
+            .collect();
         details.files.clone_from(&self.survey.files);
         details.pending_restart.clone_from(&row.pending_restart);
         // The server is given the resolved path, and takes a symbolic link in its files for a change.

@@ -21,7 +21,6 @@ use super::sql::{Link, QUICK};
 use super::{damage, in_background, relations};
 use crate::engine::replication::CopyId;
 use crate::host::write_events::{Handle, WriteEvents};
-use crate::maps::CollectMap;
 use crate::replica::driver::log;
 
 /// In the data directory, where a replica can read it. Each line is an overwritten file. Backups skip names with this prefix.
@@ -246,7 +245,7 @@ impl Queue {
         let data = &self.directory.data;
         permanent_directories(data, self.version)
             .filter_map(|path| Some((Handle::of(&data.join(&path)).ok()?, path)))
-            .collect_map()
+            .collect()
     }
 }
 

@@ -139,7 +139,7 @@ async fn connect(endpoint: &Endpoint) -> Result<MultiplexedConnection, Failure> 
     let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
     let limits = AsyncConnectionConfig::new().set_response_timeout(None);
     let (mut connection, transport) = MultiplexedConnection::new_with_config(&settings, stream, limits).await?;
-    crate::task::spawn_local(transport);
+    tokio::task::spawn_local(transport);
     if let Some(Login { user, password }) = &endpoint.login {
         // A server that was started before the password was added needs none. Any other refuses the next command.
         let _ = cmd("AUTH").arg(user).arg(password).exec_async(&mut connection).await;

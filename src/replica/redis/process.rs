@@ -57,7 +57,7 @@ impl Process {
         command.args([&redis.config, "-"]).stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer);
         let mut child = command.spawn().with_context(|| format!("cannot run {}", redis.server))?;
         let (kept, last_lines) = watch::channel(VecDeque::new());
-        crate::task::spawn_local(read_output(pipe::Receiver::from_owned_fd(reader.into())?, passwords, output, kept));
+        tokio::task::spawn_local(read_output(pipe::Receiver::from_owned_fd(reader.into())?, passwords, output, kept));
         if let Some(mut input) = child.stdin.take() {
             // The file may not end with a newline. If the write fails, the server has exited, and its output says why.
             let _ = input.write_all(format!("\n{lines}").as_bytes()).await;

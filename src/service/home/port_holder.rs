@@ -129,7 +129,7 @@ impl PortHolder {
     async fn nodes(&self) {
         loop {
             let connected = next_node(&self.control).await;
-            crate::task::spawn(self.nodes.clone().serve_node(connected, self.udp.clone()));
+            tokio::spawn(self.nodes.clone().serve_node(connected, self.udp.clone()));
         }
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn signals() -> Result<StopRequests, Failed> {
     let mut terminate = signal(SignalKind::terminate()).map_err(stop)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(stop)?;
     let (count, stop_requests) = watch::channel(0);
-    crate::task::spawn(async move {
+    tokio::spawn(async move {
         loop {
             tokio::select! {
                 _ = terminate.recv() => {}

@@ -68,17 +68,16 @@ fn is_short(source: &Source) -> Violations {
     vec![(lines, format!("{lines} lines; split it by purpose below {LINES_MAX}"))]
 }
 
-/// Replacements for library functions, which every layer may use.
-const SHARED: [&str; 2] = ["maps", "task"];
+/// Modules that every layer may use.
+const SHARED: [&str; 1] = ["display_control"];
 
 /// The modules that each top-level module may use. They must precede it in this list, which rules out cycles.
 const LAYERS: &[(&str, &[&str])] = &[
     ("atomic_file", &[]),
     ("blocking", &[]),
     ("bounded", &[]),
-    ("maps", &[]),
+    ("display_control", &[]),
     ("table", &[]),
-    ("task", &[]),
     ("package", &[]),
     ("import", &["package"]),
     ("engine", &["package"]),
@@ -269,25 +268,6 @@ fn names_features(source: &Source) -> Violations {
     lines.map(|(n, _)| (n, "name a `Feature` in src/engine/model/level.rs, and ask `supports`".to_owned())).collect()
 }
 
-/// Calls that compile another copy of much generic code, with their replacements.
-const DUPLICATING: [(&str, &str); 4] = [
-    ("tokio::spawn(", "crate::task::spawn"),
-    ("tokio::task::spawn_local(", "crate::task::spawn_local"),
-    ("serde_json::from_str", "serde_json::from_slice"),
-    ("collect::<BTreeMap", "collect_map"),
-];
-
-fn shares_generic_code(source: &Source) -> Violations {
-    if source.layer() == "task" {
-        return vec![];
-    }
-    let violation = |(number, line): (usize, &str)| {
-        let (call, replacement) = DUPLICATING.iter().find(|(call, _)| line.contains(call))?;
-        Some((number, format!("`{call}` slows the build; use {replacement}")))
-    };
-    source.code().filter_map(violation).collect()
-}
-
 const BANNED: &[&str] = &["manager", "handler", "helper", "util", "utils", "common", "data", "info"];
 
 /// Names that are imposed by other crates' traits.
@@ -352,7 +332,6 @@ const RULES: &[Rule] = &[
         "//! X.\nfn f(kind: &Kind) -> bool { matches!(kind, Kind::Ip(_)) }\n",
     ),
     ("names_features", names_features, "agent/x.rs", "//! X.\nfn f(level: Level) -> bool { level >= Level::THIRD }\n"),
-    ("shares_generic_code", shares_generic_code, "net/x.rs", "//! X.\nfn f() { tokio::spawn(g()); }\n"),
     ("enforces_leases", enforces_leases, "keeper/daemon/x.rs", "//! X.\nfn f() -> Enforcement { Enforcement::Off }\n"),
 ];
 

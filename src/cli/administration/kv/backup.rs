@@ -4,17 +4,17 @@
 //! before anything is changed.
 //!
 //! The file is pure ASCII, so it survives tools that re-encode text, such as PowerShell's `>`. The reader accepts
-//! UTF-16, blank lines and other line endings. None of these alters a value, because line breaks in values are escaped.
+//! UTF-16, blank lines and CR LF. None of these alters a value, because line breaks in values are escaped.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::api::types::backup::SETTINGS_MAX_BYTES;
 use crate::api::types::kv::KvItem;
-use crate::bounded::encoding::{self, CONTROL_Z, Decoded};
-use crate::bounded::{self, Limit, in_units};
+use crate::bounded::{Limit, TooLarge, in_units};
 use crate::engine::backup::Settings;
 use crate::engine::kv::{ITEM_COST_BYTES, KEY_MAX_BYTES, Key, Range, TREE_MAX_BYTES, VALUE_MAX_BYTES, Value};
 use crate::engine::{ClusterId, LogIndex};
@@ -171,23 +171,27 @@ fn read_within(from: impl BufRead, tree_max_bytes: u64) -> Result<Backup, String
     read_format(from, FORMAT, LINE_LIMIT, tree_max_bytes)
 }
 
+/// The next line, ending with LF as the checksum expects.
+fn read_line(from: &mut impl BufRead, limit: Limit) -> io::Result<Option<Vec<u8>>> {
+    let mut line = String::new();
+    match from.take(limit.bytes as u64 + 1).read_line(&mut line)? {
+        0 => Ok(None),
+        bytes if bytes > limit.bytes => Err(TooLarge { limit, size: None }.into()),
+        _ => Ok(Some(format!("{}\n", line.trim_end_matches(['\r', '\n'])).into_bytes())),
+    }
+}
+
 fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_bytes: u64) -> Result<Backup, String> {
-    let mut from = BufReader::new(Decoded::new(from).map_err(|e| e.to_string())?);
+    let mut from = BufReader::new(DecodeReaderBytesBuilder::new().build(from));
     let mut at = 0;
-    let mut next = || {
+    let mut next = || -> Result<_, String> {
         loop {
             at += 1;
-            let Some(line) = bounded::line(&mut from, line_limit).map_err(|e| format!("line {at}: {e}"))? else {
-                return Ok(None);
-            };
-            // Skip the blank lines and Ctrl-Z markers that editors, conversions and old tools add.
-            if line.trim_ascii().iter().all(|byte| *byte == CONTROL_Z) {
-                continue;
+            match read_line(&mut from, line_limit).map_err(|e| format!("line {at}: {e}"))? {
+                // Editors and conversions add blank lines.
+                Some(line) if line.trim_ascii().is_empty() => {}
+                line => return Ok(line.map(|line| (at, line))),
             }
-            return match std::str::from_utf8(&line) {
-                Ok(_) => Ok(Some((at, line))),
-                Err(_) => Err(encoding::not_utf8(&line, at).to_string()),
-            };
         }
     };
     let mut sum = Context::new(&SHA256);
@@ -330,9 +334,8 @@ mod tests {
         let powershell: Vec<u8> = format!("\u{feff}{crlf}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (way, came) in [
             ("CR LF", crlf.clone().into_bytes()),
-            ("CR", text.replace('\n', "\r").into()),
             ("CR CR LF", text.replace('\n', "\r\r\n").into()),
-            ("a mark, blank lines, control-Z", format!("\u{feff}{crlf}\r\n\r\n\u{1a}").into()),
+            ("a mark, blank lines", format!("\u{feff}{crlf}\r\n\r\n").into()),
             ("PowerShell's >", powershell),
         ] {
             assert_eq!(read(&*came).as_ref(), Ok(&whole), "{way}");
@@ -353,7 +356,7 @@ mod tests {
         assert_eq!(read(file.as_bytes()).unwrap().items[0].1.value.bytes(), "Noë".as_bytes());
         let latin: Vec<u8> = file.chars().map(|c| u32::from(c) as u8).collect();
         let said = read(&*latin).unwrap_err();
-        assert!(said.starts_with("line 2, character 23: byte EB is not valid UTF-8"), "{said}");
+        assert!(said.starts_with("line 2: ") && said.contains("UTF-8"), "{said}");
     }
 
     #[test]

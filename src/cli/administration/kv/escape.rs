@@ -1,6 +1,6 @@
 //! Escapes values for display, so that they cannot control the terminal or break line-oriented output.
 
-use crate::engine::output::is_display_control;
+use crate::display_control::is_display_control;
 
 /// Bytes of a value shown in a message.
 const QUOTED_MAX_BYTES: usize = 200;

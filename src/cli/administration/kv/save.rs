@@ -53,7 +53,7 @@ impl Saved {
             (None, 0) => Ok(None),
             (Some(line), 1..) => {
                 self.left -= 1;
-                serde_json::from_slice(line.as_bytes()).map(Some).map_err(parse_error)
+                serde_json::from_str(&line).map(Some).map_err(parse_error)
             }
             (None, left) => {
                 let left = count(left, "key", "keys");
@@ -71,7 +71,7 @@ pub(super) async fn open(client: &Client, target: Target) -> Result<Lines, Faile
         return Ok(lines);
     }
     let first = lines.next().await.map_err(stream_error)?.unwrap_or_default();
-    let message = serde_json::from_slice::<Failure>(first.as_bytes()).map_or(first, |failure| failure.message);
+    let message = serde_json::from_str::<Failure>(&first).map_or(first, |failure| failure.message);
     Err(if status == 503 { Failed::unreachable(message) } else { Failed::rejected(message) })
 }
 

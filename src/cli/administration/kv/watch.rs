@@ -109,7 +109,7 @@ async fn next(lines: &mut Lines) -> Result<Option<String>, Lost> {
 }
 
 fn refused(status: u16, body: String) -> Lost {
-    let message = serde_json::from_slice::<Failure>(body.as_bytes()).map_or(body, |failure| failure.message);
+    let message = serde_json::from_str::<Failure>(&body).map_or(body, |failure| failure.message);
     match status {
         410 => Lost::Behind,
         // There is no leader, there are too many watches, or the agent is shutting down. Another member may succeed.
@@ -126,10 +126,10 @@ fn print_event(out: &Out, event: &Event) -> Result<WatchState, Failed> {
         ))
     };
     match event.name.as_str() {
-        "put" => put(out, &serde_json::from_slice(event.data.as_bytes()).map_err(parse_error)?)?,
-        "delete" => print_deletion(out, &serde_json::from_slice(event.data.as_bytes()).map_err(parse_error)?)?,
+        "put" => put(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
+        "delete" => print_deletion(out, &serde_json::from_str(&event.data).map_err(parse_error)?)?,
         "end" => {
-            let failure: Failure = serde_json::from_slice(event.data.as_bytes()).map_err(parse_error)?;
+            let failure: Failure = serde_json::from_str(&event.data).map_err(parse_error)?;
             if failure.code == "behind" {
                 return Ok(WatchState::Behind);
             }

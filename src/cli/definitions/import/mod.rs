@@ -8,7 +8,6 @@ use std::{fs, io};
 
 use clap::Parser;
 
-use super::init::read;
 use crate::bounded::{self, Limit};
 use crate::cli::exit::Failed;
 use crate::cli::new_file;
@@ -77,12 +76,7 @@ pub fn import(out: &Out, verb: &ImportArgs) -> Result<(), Failed> {
 
 /// Comments in a legacy encoding are common and harmless. The importer refuses replacement characters elsewhere.
 fn read_source(path: &Path) -> io::Result<String> {
-    read(path, SOURCE_LIMIT).or_else(|error| match error.kind() {
-        io::ErrorKind::InvalidData => {
-            bounded::text(String::from_utf8_lossy_owned(bounded::read_file(path, SOURCE_LIMIT)?).into_bytes())
-        }
-        _ => Err(error),
-    })
+    bounded::read_open_lossy(&super::init::open_regular(path)?, SOURCE_LIMIT)
 }
 
 /// `n1.fence` for a node's first device, then `n1.2.fence` and so on.

@@ -2,7 +2,7 @@
 
 use super::list;
 use super::survey::Survey;
-use crate::api::types::health::{Finding, FindingKind, RESTORE_PEER, has_kind};
+use crate::api::types::health::{Finding, FindingKind, has_kind};
 use crate::engine::notice::Severity;
 
 pub(super) fn check(survey: &Survey, probed: &[Finding]) -> Vec<Finding> {

@@ -16,7 +16,7 @@ use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, Packag
 use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
-use crate::engine::drift::{self, FileReport, FileTree};
+use crate::engine::drift::FileReport;
 use crate::engine::forecast::Forecast;
 use crate::engine::placement::readiness::ReadinessView;
 use crate::engine::replication::ReplicaView;

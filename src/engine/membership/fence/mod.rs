@@ -21,7 +21,6 @@ pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
 use crate::engine::backoff::Backoff;
 use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
-use crate::maps::CollectMap;
 use crate::package::{Millis, NodeName, PackageName};
 
 /// Maximum number of options per device.
@@ -76,14 +75,14 @@ pub struct FenceDevice {
 impl FenceDevice {
     /// A copy with its secrets masked, for display.
     pub fn masked(&self) -> Self {
-        let options = self.options.iter().map(|(name, value)| (name.clone(), shown(name, value))).collect_map();
+        let options = self.options.iter().map(|(name, value)| (name.clone(), shown(name, value))).collect();
         Self { options, ..self.clone() }
     }
 
     /// A copy with only the options' values that are known to be harmless.
     pub(crate) fn harmless(&self) -> Self {
         let shown = |(name, value): (&String, &String)| (name.clone(), secret::shown_if_harmless(name, value));
-        Self { options: self.options.iter().map(shown).collect_map(), ..self.clone() }
+        Self { options: self.options.iter().map(shown).collect(), ..self.clone() }
     }
 
     /// Masks this device's secrets in `text`.

@@ -16,7 +16,6 @@ use std::time::Duration;
 pub(crate) use self::list::{Connection, List};
 use crate::engine::state::{PackageEntry, Phase, PhaseReport, ResourceState};
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
-use crate::maps::CollectMap;
 use crate::package::PackageName;
 
 /// The number of open connections that one node tracks, over all its addresses.
@@ -85,7 +84,7 @@ pub(crate) struct Sample {
 
 impl Sample {
     pub(crate) fn new(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
-        let open = addresses.into_iter().map(|address| (address, Vec::new())).collect_map();
+        let open = addresses.into_iter().map(|address| (address, Vec::new())).collect();
         Self { open, count: 0, truncated: BTreeSet::new() }
     }
 

@@ -2,7 +2,6 @@
 
 use super::compare::DIFFERENCES_MAX;
 use super::*;
-use crate::maps::CollectMap;
 
 fn file(digest: &str, modified: u64) -> FileEntry {
     FileEntry::File { digest: digest.to_owned(), modified: Some(WallMillis(modified)), is_partial: false }
@@ -11,14 +10,14 @@ fn file(digest: &str, modified: u64) -> FileEntry {
 /// The directory `/d` of a package.
 fn tree(package: &str, entries: &[(&str, FileEntry)]) -> FileTree {
     let below = entries.iter().map(|(name, entry)| (format!("/d{name}"), entry.clone()));
-    let entries = [("/d".to_owned(), FileEntry::Directory)].into_iter().chain(below).collect_map();
+    let entries = [("/d".to_owned(), FileEntry::Directory)].into_iter().chain(below).collect();
     FileTree { root: "/d".to_owned(), is_listed: true, packages: [package.parse().unwrap()].into(), entries }
 }
 
 /// Compares the trees of n1, n2 and so on.
 fn report(trees: &[FileTree]) -> FileReport {
     let nodes = trees.iter().zip(1..).map(|(tree, number)| (format!("n{number}").parse().unwrap(), vec![tree.clone()]));
-    compare(&nodes.collect_map())
+    compare(&nodes.collect())
 }
 
 fn paths(report: &FileReport) -> Vec<&str> {

@@ -7,7 +7,6 @@ use super::{Choice, Notice, Severity, notice_for_entry};
 use crate::engine::LogIndex;
 use crate::engine::event::{Event, EventKind};
 use crate::engine::reporting::event_kind::Subject;
-use crate::maps::CollectMap;
 use crate::package::PackageName;
 
 /// A notice, and the incident that it opens or resolves.
@@ -140,7 +139,7 @@ impl Tracker {
 
 /// Of a backlog, only the last state of each incident matters.
 pub(super) fn last_of_each(alerts: Vec<Alert>) -> Vec<Alert> {
-    let last: BTreeMap<String, usize> = alerts.iter().map(|alert| alert.key.clone()).zip(0..).collect_map();
+    let last: BTreeMap<String, usize> = alerts.iter().map(|alert| alert.key.clone()).zip(0..).collect();
     alerts.into_iter().zip(0..).filter(|(alert, at)| last[&alert.key] == *at).map(|(alert, _)| alert).collect()
 }
 

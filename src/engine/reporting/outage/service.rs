@@ -9,7 +9,6 @@ use crate::engine::event::{EventKind, StepEnd};
 use crate::engine::recent::RecentEvents;
 use crate::engine::state::Ownership;
 use crate::engine::{LogIndex, SessionId, State};
-use crate::maps::CollectMap;
 use crate::package::{NodeName, PackageName};
 
 /// An owner is unresponsive if it has been silent for this much longer than its lease, which would normally have expired.
@@ -116,7 +115,7 @@ impl ServiceDetector {
             // A package that fails to start is down, and not flapping.
             let started = state.packages.iter().filter(|(_, entry)| entry.failing_since.is_none());
             self.owners =
-                started.filter_map(|(package, it)| Some((package.clone(), name(it.owner.as_ref()?)?))).collect_map();
+                started.filter_map(|(package, it)| Some((package.clone(), name(it.owner.as_ref()?)?))).collect();
         }
     }
 }

@@ -15,7 +15,6 @@ use super::shape::{Shape, device_chain};
 use super::{FAMILIES, TABLE, element, layout};
 use crate::host::netlink::NetlinkError;
 use crate::host::netlink::socket::KernelMessage;
-use crate::maps::CollectMap;
 
 /// Length of `struct nfgenmsg`.
 const FAMILY_HEADER_BYTES: usize = 4;
@@ -65,8 +64,7 @@ impl Nft {
     /// As [`Nft::holds`].
     pub fn inherit(&mut self, shape: &Shape) -> Result<bool, NetlinkError> {
         let found = self.tables_and_handles()?;
-        self.own_handles =
-            found.into_iter().filter_map(|(family, handle)| Some((u8::from(family), handle?))).collect_map();
+        self.own_handles = found.into_iter().filter_map(|(family, handle)| Some((u8::from(family), handle?))).collect();
         self.holds(shape)
     }
 
@@ -109,7 +107,7 @@ impl Nft {
             found.entry(chain).or_default().push(expressions);
         }
         let planned = layout::chains().into_iter().filter(|chain| chain.family == family);
-        let mut wanted: Rules = planned.map(|chain| (chain.name.to_owned(), chain.rules)).collect_map();
+        let mut wanted: Rules = planned.map(|chain| (chain.name.to_owned(), chain.rules)).collect();
         if family == Family::NetDev {
             let hooks =
                 shape.devices.iter().map(|(index, name)| (device_chain(*index, name), vec![layout::on_ingress()]));

@@ -12,7 +12,6 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use crate::host::clock::wall_now;
-use crate::maps::CollectMap;
 use crate::replica::postgresql::directory::{birth_time, names};
 use crate::replica::postgresql::locations;
 
@@ -177,7 +176,7 @@ pub(super) fn identify(path: &str) -> Option<(u32, u32)> {
 /// delete them.
 fn main_forks(directory: &Path) -> BTreeMap<String, u128> {
     let segments = names(directory).into_iter().filter(|name| file_number(name).is_some());
-    segments.filter_map(|name| born(&directory.join(&name)).map(|at| (name, at))).collect_map()
+    segments.filter_map(|name| born(&directory.join(&name)).map(|at| (name, at))).collect()
 }
 
 /// The relation's file number, if the name is that of a main fork, such as `16384` or `16384.1`.
