@@ -189,18 +189,18 @@ pub(crate) fn find_conflicts<'p>(
 
 /// Whether both have the same link-local address, on different interfaces.
 pub(crate) fn share_link_local(one: &Resource, other: &Resource) -> bool {
-    let both = one.kind.hold().address().zip(other.kind.hold().address());
+    let both = one.hold().address().zip(other.hold().address());
     both.is_some_and(|(one, other)| one.address == other.address && !one.collides_with(other))
 }
 
 fn claims(package: &Package) -> Vec<(&Resource, Claim)> {
-    let all = package.resources.iter().map(|resource| (resource, resource.kind.spec().claims()));
+    let all = package.resources.iter().map(|resource| (resource, resource.claims()));
     all.flat_map(|(resource, claims)| claims.into_iter().map(move |claim| (resource, claim))).collect()
 }
 
 /// A package's floating addresses, each with its resource.
 pub fn addresses(package: &Package) -> impl Iterator<Item = (&ResourceName, IpAddr)> {
-    let address = |resource: &Resource| Some(resource.kind.hold().address()?.address);
+    let address = |resource: &Resource| Some(resource.hold().address()?.address);
     package.resources.iter().filter_map(move |resource| Some((&resource.name, address(resource)?)))
 }
 

@@ -1,9 +1,9 @@
 //! A package as the cluster stores it: checked, complete, with every default filled in.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use super::Kind;
-use super::kind::{Guarantee, Hold, Replicated, Steering};
+use super::kind::{Guarantee, Hold, Options, Replicated, Steering};
 use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName, uuid};
 
 /// The agent answers most of these checks from memory; `engine::steering` decides when the provider is called.
@@ -53,6 +53,7 @@ impl On {
 
 /// One resource of a package.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Resource {
     /// Unique in the package; `ip`, `program`, `ip-2` … when the file names none.
     pub name: ResourceName,
@@ -68,13 +69,28 @@ pub struct Resource {
     /// The kind and its settings.
     #[serde(flatten)]
     pub kind: Kind,
+    #[serde(flatten)]
+    pub options: Options,
+}
+
+impl Serialize for Resource {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Resource {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let given = Self::deserialize(deserializer)?;
+        Ok(Self { options: given.options.applied_to(&given.kind), ..given })
+    }
 }
 
 impl Resource {
     /// Masks the values that may be secrets, for users who are not admins.
     #[must_use]
     pub fn masked(mut self) -> Self {
-        self.kind.mask();
+        self.mask_settings();
         if let Some(check) = &mut self.check {
             check.question.mask();
         }
@@ -88,7 +104,7 @@ impl Resource {
 
     /// Whether it runs as a replica on every node, and is promoted on the owner.
     pub(crate) fn is_replicated(&self) -> bool {
-        self.kind.hold().replicated().is_some()
+        self.hold().replicated().is_some()
     }
 
     /// The resource as the supervisor of `on` sees it. A configured health check applies only to the promoted copy.
@@ -107,34 +123,27 @@ impl Resource {
 
     /// Whether it is an address that has options or no device. Release 0.2.0 supports neither.
     pub(crate) fn has_address_options(&self) -> bool {
-        self.kind.ip_options().is_some() || self.kind.hold().address().is_some_and(|ip| ip.device.is_empty())
+        !self.options.ip.is_default() || self.hold().address().is_some_and(|ip| ip.device.is_empty())
     }
 
     /// Whether it attracts clients, and must therefore exist only while the service is up.
     pub(crate) fn is_advertisement(&self) -> bool {
-        matches!(self.kind.spec().steering(), Some(Steering::Advertisement))
+        matches!(self.steering(), Some(Steering::Advertisement))
     }
 
     /// Whether it is a setting in a provider's API.
     pub(crate) fn uses_provider(&self) -> bool {
-        matches!(self.kind.spec().steering(), Some(Steering::Provider(_)))
-    }
-
-    /// The implicit resource that holds the route of an address with `announce = "route"`.
-    pub(crate) fn route_holder(&self) -> Option<Self> {
-        let kind = self.kind.route_holder()?;
-        let name = ResourceName::new(format!("{}.route", self.name)).ok()?;
-        Some(Self { name, kind, check: None, ..self.clone() })
+        matches!(self.steering(), Some(Steering::Provider(_)))
     }
 
     /// Whether it consists of hooks and sets `harmless = true`.
     pub(crate) fn is_harmless(&self) -> bool {
-        self.kind.options().is_some_and(|options| options.harmless)
+        self.options.harmless
     }
 
     /// Whether it consists of processes and sets `unfenced = true`.
     pub(crate) fn is_unfenced(&self) -> bool {
-        self.kind.schema().has_processes && self.kind.spec().guarantee(None) == Guarantee::Nothing
+        self.kind.schema().has_processes && self.own_guarantee(None) == Guarantee::Nothing
     }
 }
 
@@ -161,9 +170,9 @@ impl Package {
             return Guarantee::Storage;
         }
         let at = self.resources.iter().position(|other| other.name == resource.name).unwrap_or(0);
-        let device = resource.kind.hold().device();
-        let below = device.and_then(|device| self.resources[..at].iter().rfind(|r| r.kind.spec().provides(device)));
-        resource.kind.spec().guarantee(below.map(|below| self.guarantee(below)))
+        let device = resource.hold().device();
+        let below = device.and_then(|device| self.resources[..at].iter().rfind(|r| r.provides(device)));
+        resource.own_guarantee(below.map(|below| self.guarantee(below)))
     }
 
     /// The first resource that lease expiry does not stop. Only fencing the node is certain to stop it.
@@ -173,7 +182,7 @@ impl Package {
 
     /// Whether the resource is writable storage that neither the lease nor the device protects, and nobody has accepted that.
     pub(crate) fn needs_confirmed_stop(&self, resource: &Resource) -> bool {
-        let is_writable_storage = match resource.kind.hold() {
+        let is_writable_storage = match resource.hold() {
             // A bind mount has the guarantee of its filesystem, which decides.
             Hold::Mount(mount) => mount.is_writable() && resource.kind.schema().has("unfenced"),
             Hold::Volumes(_) => true,
@@ -186,7 +195,7 @@ impl Package {
         };
         is_writable_storage
             && self.guarantee(resource) == Guarantee::Nothing
-            && !resource.kind.fails_over_without_fencing()
+            && !resource.options.failover_without_fencing
     }
 
     /// The resources with this `on` setting. A replicated resource is in both sets.
@@ -196,7 +205,7 @@ impl Package {
 
     /// The replicated resource. A package has at most one.
     pub(crate) fn replicated(&self) -> Option<(&Resource, Replicated<'_>)> {
-        self.resources.iter().find_map(|resource| Some((resource, resource.kind.hold().replicated()?)))
+        self.resources.iter().find_map(|resource| Some((resource, resource.hold().replicated()?)))
     }
 
     /// The package as the supervisor for `on` sees it: only its resources, in start order.

@@ -226,8 +226,8 @@ pub fn needs(package: &Package) -> Vec<Need> {
     let is_mounted = |path: &str| mounts.iter().any(|mount| is_below(path, mount));
     let mut found = Vec::new();
     for (at, resource) in package.resources.iter().enumerate() {
-        let mut things = resource.kind.spec().needs();
-        things.extend(resource.kind.hook_needs(&package.nodes));
+        let mut things = resource.needs();
+        things.extend(resource.hook_needs(&package.nodes));
         if let Some(Question::Command(command) | Question::HostCommand(command)) =
             resource.check.as_ref().map(|check| &check.question)
         {
@@ -241,7 +241,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
                 Thing::Executable(path) | Thing::Script(path) | Thing::Directory(path) => is_mounted(path),
                 Thing::Secret(path) | Thing::Certificates(path) | Thing::Path(path) => is_mounted(path),
                 Thing::Device(device) => {
-                    package.resources[..at].iter().any(|earlier| activates(earlier.kind.hold(), device))
+                    package.resources[..at].iter().any(|earlier| activates(earlier.hold(), device))
                         || uuid::search(&package.resources, resource).is_some()
                 }
                 Thing::Agent { is_complete, .. } => {
@@ -269,7 +269,7 @@ pub fn needs(package: &Package) -> Vec<Need> {
 
 impl Package {
     pub(crate) fn mount_points(&self) -> impl Iterator<Item = &str> {
-        self.resources.iter().filter_map(|resource| mount(resource.kind.hold()))
+        self.resources.iter().filter_map(|resource| mount(resource.hold()))
     }
 }
 

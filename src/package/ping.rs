@@ -1,7 +1,6 @@
 //! The package key `ping`: addresses, such as the gateway, that the owner should be able to reach.
 //!
-//! It is stored in the options of the package's first address, because a new field in the public struct `Package` would break
-//! the programs that construct it.
+//! It is stored in the options of the package's first address, which is its place in the log and in the API.
 
 use std::net::IpAddr;
 
@@ -16,7 +15,7 @@ impl Package {
     /// The first ip resource, with the addresses of `ping`, if there are any.
     pub(crate) fn ping(&self) -> Option<(&Resource, &[IpAddr])> {
         self.resources.iter().find_map(|resource| {
-            let targets = resource.kind.ip_options()?.ping.as_slice();
+            let targets = resource.options.ip.ping.as_slice();
             (!targets.is_empty()).then_some((resource, targets))
         })
     }
@@ -29,12 +28,12 @@ pub(super) fn read(keys: &Keys<'_>, resources: Vec<&mut Resource>, is_complete: 
         let what = format!("'ping' lists more than {TARGETS_MAX} addresses");
         return report.add(given.span(), what, "list only the gateways");
     }
-    let floating: Vec<IpAddr> = resources.iter().filter_map(|one| Some(one.kind.hold().address()?.address)).collect();
+    let floating: Vec<IpAddr> = resources.iter().filter_map(|one| Some(one.hold().address()?.address)).collect();
     let mut targets: Vec<IpAddr> = given.get_ref().iter().filter_map(|one| target(one, &floating, report)).collect();
     targets.sort();
     targets.dedup();
-    match resources.into_iter().find(|resource| resource.kind.hold().address().is_some()) {
-        Some(first) => first.kind = first.kind.clone().with_ping(targets),
+    match resources.into_iter().find(|resource| resource.hold().address().is_some()) {
+        Some(first) => first.options.ip.ping = targets,
         None if is_complete => report.add(given.span(), "'ping' needs an ip resource", "add one, or remove 'ping'"),
         None => {}
     }

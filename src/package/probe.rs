@@ -170,7 +170,7 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, rol
             program.environment.extend(own.map(|(name, value)| (format!("PKG_{name}"), value.to_owned())));
             program
         };
-        match resource.kind.hold() {
+        match resource.hold() {
             Hold::Address(_) => add("kind", ProbeTest::Nftables),
             Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => add("kind", ProbeTest::Namespaces),
             Hold::Mount(mount) if !mount.is_bind() => {
@@ -181,18 +181,18 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, rol
             }
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => {}
         }
-        if let Some(ip) = resource.kind.hold().address().filter(|ip| ip.address.is_ipv6() && !ip.device.is_empty()) {
+        if let Some(ip) = resource.hold().address().filter(|ip| ip.address.is_ipv6() && !ip.device.is_empty()) {
             add("device", ProbeTest::Ipv6(ip.device.clone()));
         }
-        if !resource.kind.source_for().is_empty() {
-            add("source_for", ProbeTest::SourceRoutes(resource.kind.source_for().to_vec()));
+        if !resource.options.source_for.is_empty() {
+            add("source_for", ProbeTest::SourceRoutes(resource.options.source_for.to_vec()));
         }
         if let Some(container) = resource.kind.container() {
             add("image", ProbeTest::Podman(container.image.clone()));
-        } else if let Some(unit) = resource.kind.hold().unit() {
+        } else if let Some(unit) = resource.hold().unit() {
             add("unit", ProbeTest::Unit(unit_test(package, bases, resource, unit)));
         }
-        if let Some(Replicated::Drbd(drbd)) = resource.kind.hold().replicated() {
+        if let Some(Replicated::Drbd(drbd)) = resource.hold().replicated() {
             add("resource", ProbeTest::Drbd(drbd.resource.clone()));
         }
         if let Some(mut program) = validate(resource).map(in_context) {
@@ -204,7 +204,7 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, rol
             add("device", ProbeTest::Uuid(search));
         }
         if role == NodeRole::Standby {
-            if let Some(Steering::Provider(cloud)) = resource.kind.spec().steering() {
+            if let Some(Steering::Provider(cloud)) = resource.steering() {
                 add("command", ProbeTest::Provider(in_context(cloud.call("where"))));
             }
             if let Some(address) = service_address(package, resource) {
@@ -219,7 +219,7 @@ fn unit_test(package: &Package, bases: &[&Package], resource: &Resource, unit: &
     let mount_points = bases.iter().chain([&package]).flat_map(|one| one.mount_points()).map(str::to_owned).collect();
     let earlier = package.resources.iter().take_while(|other| other.name != resource.name);
     let mut earlier = bases.iter().flat_map(|base| &base.resources).chain(earlier);
-    let after = earlier.find(|other| other.kind.schema().has_processes && other.kind.spec().steering().is_none());
+    let after = earlier.find(|other| other.kind.schema().has_processes && other.steering().is_none());
     UnitTest { unit: unit.to_owned(), mount_points, after: after.map(|other| other.name.clone()) }
 }
 
@@ -231,7 +231,7 @@ pub(crate) fn examinations(package: &Package) -> Vec<Probe> {
 }
 
 fn exclusive_name(resource: &Resource) -> Option<String> {
-    let hold = resource.kind.hold();
+    let hold = resource.hold();
     if let Hold::Mount(filesystem) = hold {
         Some(filesystem.mount.clone())
     } else {
@@ -241,9 +241,8 @@ fn exclusive_name(resource: &Resource) -> Option<String> {
 
 /// The `validate` command, which runs with the settings of the resource's program, or else as root.
 fn validate(resource: &Resource) -> Option<ProgramResource> {
-    let command = Some(resource.kind.verification()?.validate.clone()).filter(|command| !command.is_empty())?;
-    let settings =
-        if let Hold::Program(own) = resource.kind.hold() { own.clone() } else { ProgramResource::internal([]) };
+    let command = Some(resource.options.verification.validate.clone()).filter(|command| !command.is_empty())?;
+    let settings = if let Hold::Program(own) = resource.hold() { own.clone() } else { ProgramResource::internal([]) };
     Some(ProgramResource { command, ..settings })
 }
 

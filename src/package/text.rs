@@ -62,7 +62,7 @@ fn settings(resource: &Resource) -> Vec<(&'static str, Value)> {
     if !resource.on.is_owner() {
         settings.push(("on", resource.on.word().into()));
     }
-    settings.extend(resource.kind.spec().values());
+    settings.extend(resource.values());
     settings.push(("start_timeout", resource.start_timeout.to_string().into()));
     settings.push(("stop_timeout", resource.stop_timeout.to_string().into()));
     settings.extend(resource.check.iter().map(|check| ("check", check.value())));
@@ -122,9 +122,7 @@ fn stopped(old: &Package, new: &Package) -> Vec<(ResourceName, &'static str)> {
         for was in &before[unchanged_prefix(&before, &after)..] {
             let why = match new.resources.iter().chain(&after).find(|is| is.name == was.name) {
                 None => "is removed",
-                Some(is) if !(runs_unchanged(was, is) || (was.is_replicated() && was.kind.runs_alike(&is.kind))) => {
-                    "is changed"
-                }
+                Some(is) if !(runs_unchanged(was, is) || (was.is_replicated() && was.runs_alike(is))) => "is changed",
                 Some(_) => "comes after a change in the start order",
             };
             reasons.push((was.name.clone(), why));
@@ -136,7 +134,7 @@ fn stopped(old: &Package, new: &Package) -> Vec<(ResourceName, &'static str)> {
 fn runs_unchanged(was: &Resource, is: &Resource) -> bool {
     // The settings of a replicated resource belong to its copies, not to the promotion.
     let is_promotion = was.on.is_owner() && was.is_replicated() && is.is_replicated();
-    was == is || (was.name == is.name && was.on == is.on && (is_promotion || was.kind.runs_alike(&is.kind)))
+    was == is || (was.name == is.name && was.on == is.on && (is_promotion || was.runs_alike(is)))
 }
 
 /// The number of leading resources that an update leaves running. Each resource may rely on all before it.

@@ -31,12 +31,12 @@ pub(crate) struct Search {
 /// The search that must precede a resource's start, if any. `resources` are those of its package.
 pub(crate) fn search(resources: &[Resource], resource: &Resource) -> Option<Search> {
     let uuid = resource.kind.fenced_uuid()?.to_owned();
-    let device = resource.kind.hold().device()?;
+    let device = resource.hold().device()?;
     let earlier = &resources[..resources.iter().position(|other| other.name == resource.name).unwrap_or(0)];
-    if earlier.iter().any(|other| other.kind.spec().provides(device)) {
+    if earlier.iter().any(|other| other.provides(device)) {
         return None;
     }
-    let devices = earlier.iter().filter_map(|other| match other.kind.hold() {
+    let devices = earlier.iter().filter_map(|other| match other.hold() {
         Hold::Reservation(lun) => Some(lun.device.clone()),
         Hold::Replica(Replicated::Drbd(drbd)) => Some(drbd.device()),
         Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) => None,

@@ -26,7 +26,7 @@ impl From<String> for Unwell {
 /// # Errors
 /// The resource is unhealthy.
 pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<(), Unwell> {
-    let hold = target.resource.kind.hold();
+    let hold = target.resource.hold();
     let command = match (&check.question, hold) {
         (Question::Tcp(_) | Question::Http(_) | Question::Request(_), _) => {
             return Ok(host.ask(check.question.clone(), check.timeout).await?);

@@ -215,7 +215,7 @@ impl Instance {
 
     /// The instance as a reboot would leave it, if its stop command must run then.
     pub(crate) fn after_reboot(&self) -> Option<Self> {
-        let has_command = matches!(self.resource.kind.hold(), Hold::Verbs(_));
+        let has_command = matches!(self.resource.hold(), Hold::Verbs(_));
         (has_command && self.needs_stop_command()).then(|| Self {
             began_us: None,
             started_us: self.started_us.map(|_| 0),
@@ -251,7 +251,7 @@ impl Instance {
         if let Some((problem, remedy)) = launches.iter().find_map(Launch::client).map(daemon_problem) {
             return Some(format!("{problem}: {remedy}"));
         }
-        let remedy = match self.resource.kind.hold().unit() {
+        let remedy = match self.resource.hold().unit() {
             Some(_) => "start the server directly in ExecStart, with User= instead of su",
             None => "start the server directly, not through another daemon",
         };
@@ -299,7 +299,7 @@ impl Instance {
     pub(crate) fn needs_stop_command(&self) -> bool {
         let Evidence { has_processes, units, processes, .. } = &self.evidence;
         let is_invisible = *has_processes == Some(false) && units.is_empty() && processes.is_empty();
-        self.resource.is_unfenced() || (is_invisible && matches!(self.resource.kind.hold(), Hold::Verbs(_)))
+        self.resource.is_unfenced() || (is_invisible && matches!(self.resource.hold(), Hold::Verbs(_)))
     }
 
     /// Whether an inspection has shown that closing the leash leaves nothing to clean up.
@@ -310,7 +310,7 @@ impl Instance {
 
 /// The unit that runs a resource's service: its own, or the one that systemd derives from an init script.
 pub fn service_unit(resource: &Resource) -> Option<String> {
-    let hold = resource.kind.hold();
+    let hold = resource.hold();
     let Hold::Verbs(verbs) = hold else { return hold.unit().map(str::to_owned) };
     let script = verbs.command(Verb::Start).into_iter().next()?;
     let name = ["/etc/init.d/", "/etc/rc.d/init.d/"].iter().find_map(|directory| script.strip_prefix(directory))?;

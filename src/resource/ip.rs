@@ -11,7 +11,7 @@ use crate::package::IpResource;
 pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
     let place = target.place();
     let vacated = target.vacated;
-    let options = target.resource.kind.keeper_ip_options();
+    let options = target.resource.keeper_ip_options();
     match &options {
         Some(options) => host.ip_take(place, ip.clone(), options.clone(), AddressStep::Set { vacated }).await?,
         None => host.ip_set(place, ip.clone(), vacated).await?,
@@ -25,7 +25,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Resul
 /// # Errors
 /// Another host uses the address (the error names its MAC), or a lease rule refused the operation.
 pub async fn open<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
-    match target.resource.kind.keeper_ip_options() {
+    match target.resource.keeper_ip_options() {
         Some(options) => host.ip_take(target.place(), ip.clone(), options, AddressStep::Open).await?,
         None => host.ip_up(target.place(), ip.clone()).await?,
     }

@@ -66,7 +66,7 @@ impl Target {
 /// # Errors
 /// The start failed, or a lease rule refused it.
 pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
-    match target.resource.kind.hold() {
+    match target.resource.hold() {
         Hold::Address(ip) => ip::start(host, target, ip).await,
         Hold::Program(program) => program::start(host, target, program).await,
         Hold::Verbs(verbs) => verbs::start(host, target, verbs).await,
@@ -83,7 +83,7 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
 /// # Errors
 /// The operation failed, or a lease rule refused it.
 pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
-    match target.resource.kind.hold() {
+    match target.resource.hold() {
         Hold::Address(ip) => ip::open(host, target, ip).await,
         Hold::Unit(service) => unit::allow_manual_start(host, target, service).await,
         Hold::Program(_) | Hold::Verbs(_) | Hold::Replica(_) => Ok(String::new()),
@@ -101,7 +101,7 @@ pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
 
 /// Like [`stop`], with the outcome as a value. The stop of an address or of storage never counts as forced.
 pub(crate) async fn stop_with_outcome<H: Host>(host: &H, target: &Target) -> Result<StopOutcome, Trouble> {
-    match target.resource.kind.hold() {
+    match target.resource.hold() {
         Hold::Address(_) => ip::stop(host, target).await.map(|_| StopOutcome::Graceful),
         Hold::Program(program) => program::stop_with_outcome(host, target, program).await,
         Hold::Verbs(verbs) => verbs::stop_with_outcome(host, target, verbs).await,

@@ -7,7 +7,7 @@ use crate::package::parse::signal::word;
 
 /// The environment and working directory of a resource's processes, for a command that runs as root.
 pub(crate) fn context<H: Host>(host: &H, target: &Target) -> ProgramSpec {
-    match target.resource.kind.hold() {
+    match target.resource.hold() {
         Hold::Verbs(commands) => verbs::spec(host, target, commands, Verb::Start, Vec::new()),
         Hold::Program(settings) => ProgramSpec {
             working_directory: settings.working_directory.clone().unwrap_or_else(|| "/".to_owned()),
@@ -20,7 +20,7 @@ pub(crate) fn context<H: Host>(host: &H, target: &Target) -> ProgramSpec {
 
 /// Runs the reload command within the resource's `start_timeout`. Returns what was done, or why it failed.
 pub(crate) async fn run<H: Host>(host: &H, target: &Target, signal: Option<i32>) -> Result<String, String> {
-    let hold = target.resource.kind.hold();
+    let hold = target.resource.hold();
     if hold.timer().is_some() {
         return Ok("a timer has nothing to reload".to_owned());
     }

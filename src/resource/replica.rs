@@ -148,7 +148,7 @@ pub(crate) async fn controller<H: Host>(
             let settings = Settings::Commands {
                 program: commands.command(Verb::Start).into_iter().next().unwrap_or_default(),
                 is_ocf: matches!(service, Replicated::Agent(_)),
-                mode: service.mode(),
+                mode: service.capabilities().mode,
                 timeout,
                 check: target.resource.check.clone(),
             };

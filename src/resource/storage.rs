@@ -27,7 +27,7 @@ pub async fn activate<H: Host>(host: &H, target: &Target, group: &VolumeGroupRes
 /// # Errors
 /// The device is missing or in use, the filesystem is damaged, or a rule refused it.
 pub async fn mount<H: Host>(host: &H, target: &Target, filesystem: &FilesystemResource) -> Result<String, Trouble> {
-    let storage = if target.resource.kind.forces_unmount() { Storage::ForcedFilesystem } else { Storage::Filesystem };
+    let storage = if target.resource.options.force_unmount { Storage::ForcedFilesystem } else { Storage::Filesystem };
     host.storage_up(target.place(), storage(filesystem.clone())).await?;
     Ok(format!("{} on {}", filesystem.device, filesystem.mount))
 }

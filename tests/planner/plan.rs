@@ -134,6 +134,7 @@ impl Scenario {
                     on: On::Owner,
                     start_timeout: Millis(0),
                     stop_timeout: Millis(0),
+                    options: Default::default(),
                     check: None,
                     kind: Kind::Ip(IpResource { address, prefix: 24, device: (*device).to_owned() }),
                 };
@@ -151,6 +152,7 @@ impl Scenario {
                     on: On::EveryNode,
                     start_timeout: Millis(ms.parse().unwrap()),
                     stop_timeout: Millis(0),
+                    options: Default::default(),
                     check: None,
                     kind: Kind::Script(ScriptResource {
                         script: "/etc/init.d/proxy".into(),
@@ -262,6 +264,7 @@ impl Scenario {
                     on: On::Owner,
                     start_timeout: Millis(0),
                     stop_timeout: Millis(0),
+                    options: Default::default(),
                     check: None,
                     kind: Kind::Filesystem(FilesystemResource {
                         device: "/dev/sdz".into(),

@@ -27,7 +27,7 @@ fn no_template_runs_nginx_or_haproxy_as_a_program() {
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/pkg-templates")).unwrap() {
         let package = parse("", &std::fs::read_to_string(file.unwrap().path()).unwrap()).unwrap();
         for resource in &package.resources {
-            if let Hold::Program(program) = resource.kind.hold() {
+            if let Hold::Program(program) = resource.hold() {
                 assert!(!["/usr/sbin/nginx", "/usr/sbin/haproxy"].contains(&&*program.command[0]), "{}", package.name);
             }
         }

@@ -36,7 +36,7 @@ fn devices(state: &State, me: NodeId) -> BTreeSet<String> {
     let Some(name) = state.nodes.get(&me).map(|node| &node.name) else { return BTreeSet::new() };
     let mine = state.packages.values().filter(|entry| entry.definition.nodes.contains(name));
     mine.flat_map(|entry| &entry.definition.resources)
-        .filter_map(|resource| resource.kind.hold().address())
+        .filter_map(|resource| resource.hold().address())
         .map(crate::package::IpResource::interface)
         .collect()
 }

@@ -80,7 +80,7 @@ impl<P: Platform> KeeperConnection<P> {
 }
 
 fn uses_source_for(state: &State) -> bool {
-    state.packages.values().flat_map(|entry| &entry.definition.resources).any(|it| !it.kind.source_for().is_empty())
+    state.packages.values().flat_map(|entry| &entry.definition.resources).any(|it| !it.options.source_for.is_empty())
 }
 
 /// The names and addresses of all fence devices and of the servers of all network mounts.
@@ -89,7 +89,7 @@ fn hosts(state: &State) -> BTreeSet<String> {
     let options = state.fence_devices.values().chain(added).flat_map(|device| &device.options);
     let devices = options.filter_map(|(option, value)| host_in(option, value));
     let resources = state.packages.values().flat_map(|entry| &entry.definition.resources);
-    let servers = resources.filter_map(|resource| match resource.kind.hold() {
+    let servers = resources.filter_map(|resource| match resource.hold() {
         Hold::Mount(mount) if mount.is_network() => Some(mount.server()?.0.to_owned()),
         _ => None,
     });

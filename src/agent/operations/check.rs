@@ -33,10 +33,10 @@ const EXIT_REPORTED_WITHIN: Duration = Duration::from_millis(500);
 /// its restart. The first check after a start or an update uses [`finding`], and fails for such a file.
 pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> Finding {
     let Some(check) = &target.resource.check else { return Finding::Well };
-    let needs = match (&check.question, target.resource.kind.hold()) {
+    let needs = match (&check.question, target.resource.hold()) {
         (Question::Request(request), _) => request.needs(),
         (Question::Command(_) | Question::HostCommand(_) | Question::Own, Hold::Program(_) | Hold::Verbs(_)) => {
-            target.resource.kind.spec().needs().into_iter().map(|(_, thing)| thing).collect()
+            target.resource.needs().into_iter().map(|(_, thing)| thing).collect()
         }
         (Question::Command(_) | Question::HostCommand(_) | Question::Own | Question::Tcp(_) | Question::Http(_), _) => {
             Vec::new()
@@ -64,7 +64,7 @@ pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &T
     let Some(check) = &target.resource.check else { return Finding::Well };
     // An adopted program may have no saved credentials. A failed lookup says nothing about its health.
     if let (Question::Command(_) | Question::HostCommand(_), Hold::Program(program)) =
-        (&check.question, target.resource.kind.hold())
+        (&check.question, target.resource.hold())
         && let Some(user) = program.user.as_deref().filter(|user| keeper_host.platform.credentials(user).is_err())
         && let Err(why) = keeper_host.platform.resolve_user(user, check.timeout.duration()).await
     {
@@ -73,7 +73,7 @@ pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &T
     let inspector = keeper_host.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
     // The end of the leash ends the other checks.
     let is_on_host = matches!(check.question, Question::HostCommand(_))
-        || (matches!(check.question, Question::Command(_)) && target.resource.kind.hold().unit().is_some());
+        || (matches!(check.question, Question::Command(_)) && target.resource.hold().unit().is_some());
     let asked = pin!(ask_despite_stalls(keeper_host, target, check));
     let attempt = if is_on_host {
         keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await
@@ -180,7 +180,7 @@ async fn ask<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &
 
 /// Whether a unit is stopped although its leash is open. That happens if maintenance ends while the agent restarts.
 async fn has_stopped_unnoticed<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> bool {
-    let Some(unit) = target.resource.kind.hold().unit() else { return false };
+    let Some(unit) = target.resource.hold().unit() else { return false };
     let leash = keeper_host.ops.pid(&target.place());
     if !keeper_host.platform.is_unit_stopped(unit, EXIT_REPORTED_WITHIN).await {
         return false;

@@ -42,7 +42,7 @@ async fn find<P: Platform>(
     let started = keeper_host.platform.now();
     let limit = resource.start_timeout.duration() * 9 / 10;
     let left = || limit.saturating_sub(keeper_host.platform.now().since(started));
-    let link = resource.kind.hold().device().unwrap_or_default();
+    let link = resource.hold().device().unwrap_or_default();
     let mut report_wait = Some(report_wait);
     loop {
         let may_still_come = keeper_host.platform.may_still_come(link);
@@ -78,10 +78,10 @@ async fn wait_for<P: Platform>(
     resource: &Resource,
     report_wait: impl FnOnce(String),
 ) -> Result<(), Trouble> {
-    if resource.kind.hold().bind_source().is_some() {
+    if resource.hold().bind_source().is_some() {
         return Ok(());
     }
-    let Some(device) = resource.kind.hold().device() else {
+    let Some(device) = resource.hold().device() else {
         return Ok(());
     };
     if !keeper_host.platform.may_still_come(device) {

@@ -60,7 +60,7 @@ impl<P: Platform> KeeperHost<P> {
     /// Returns the first failure. A hook that is overdue counts as failed until it succeeds.
     pub(crate) async fn run_hooks(&self, target: &Target, from: Option<NodeRole>, to: NodeRole) -> Option<String> {
         let Target { package, resource, node, .. } = target;
-        let hooks = resource.kind.hooks().unwrap_or_default();
+        let hooks = resource.hooks().unwrap_or_default();
         let due: Vec<&Hook> = hooks.iter().filter(|hook| hook.is_due(node, from, to)).collect();
         // A hook with both roles stays in effect, and so does its result.
         let continues = due.is_empty() && hooks.iter().any(|hook| hook.is_due(node, None, to));

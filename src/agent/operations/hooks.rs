@@ -102,7 +102,7 @@ impl<P: Platform> KeeperHost<P> {
     }
 
     async fn require_health(&self, target: &Target, from: Option<NodeRole>) -> Result<(), Trouble> {
-        let hooks = target.resource.kind.hooks().unwrap_or_default();
+        let hooks = target.resource.hooks().unwrap_or_default();
         let is_required =
             hooks.iter().any(|hook| hook.require_healthy && hook.is_due(&target.node, from, NodeRole::Owner));
         for _ in 0..HEALTH_POLLS {
@@ -138,9 +138,8 @@ impl<P: Platform> KeeperHost<P> {
     pub(crate) async fn announce_idle(&self, target: &Target, role: NodeRole) -> bool {
         let Some(instances) = self.platform.inspector().map(Inspector::instances) else { return false };
         let _exclusive = instances.cleanup_lock(&target.package).lock_owned().await;
-        let is_idle = instances
-            .select(|one| one.place.package == target.package && one.resource.kind.hooks().is_some())
-            .is_empty();
+        let is_idle =
+            instances.select(|one| one.place.package == target.package && one.resource.hooks().is_some()).is_empty();
         if is_idle {
             let announced = self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced);
             self.run_hooks(target, announced, role).await;

@@ -102,7 +102,7 @@ impl<P: Platform> KeeperHost<P> {
             }
             P::Rt::sleep(RETRY_INTERVAL).await;
         }
-        // A controller of 0.4.0 reports neither its timeline nor its final position.
+        // Only a copy with timelines has a final position.
         let has_timeline = |details: &Details| details.timeline.is_some();
         let had_timeline = consensus.read(|state| {
             let group = Group::of(state, state.packages.get(&target.package)?)?;
@@ -111,7 +111,7 @@ impl<P: Platform> KeeperHost<P> {
         if details.as_ref().map(has_timeline).or(had_timeline) == Some(true) {
             self.record_final_position(consensus, target).await;
         }
-        if details.is_some_and(|details| details.redis.is_some()) {
+        if details.is_some_and(|details| details.has_offset()) {
             self.record_final_offset(consensus, target).await;
         }
         Ok(outcome)
@@ -123,8 +123,11 @@ impl<P: Platform> KeeperHost<P> {
         self.describe_copy(consensus, target).await;
         let has_failed_before = self.platform.replica_failure(&target.package).is_some();
         let outcome = replica::stop(self, target).await?;
-        let is_asynchronous =
-            target.resource.kind.hold().replicated().is_some_and(|service| service.mode() == ReplicationMode::Async);
+        let is_asynchronous = target
+            .resource
+            .hold()
+            .replicated()
+            .is_some_and(|service| service.capabilities().mode == ReplicationMode::Async);
         if !is_asynchronous || has_failed_before {
             return Ok(outcome);
         }
@@ -222,7 +225,11 @@ impl<P: Platform> KeeperHost<P> {
     /// Gives the controller of a script, OCF agent or Redis the current timeout and check. Returns why a changed check has failed.
     async fn update_limits(&self, target: &Target) -> Option<String> {
         // During an update, the owner's supervisor can have another definition than the copy's.
-        target.resource.kind.hold().replicated().filter(|it| !it.can_rebuild() && !target.place().is_leased())?;
+        target
+            .resource
+            .hold()
+            .replicated()
+            .filter(|it| !it.capabilities().can_rebuild && !target.place().is_leased())?;
         let check = Box::new(target.resource.check.clone()?);
         let request = Request::Limit { timeout: target.resource.start_timeout, check };
         self.platform.ask_replica(&target.package, self.ops.pid(&target.place())?, request).await.ok()?.problem

@@ -123,8 +123,8 @@ pub(crate) async fn describe<P: Platform>(
     let is_leaving = keeper_host.ops.is_keeper_leaving.load(Ordering::Relaxed);
     let mut guidance = consensus
         .read(|state| Group::of(state, state.packages.get(package)?)?.guidance(consensus.node(), is_leaving))?;
-    if let Some((redis, search)) = guidance.redis.as_mut().zip(search) {
-        redis.running_server = search;
+    if let Some(search) = search {
+        guidance.set_running_server(search);
     }
     keeper_host.platform.describe_replica(package, pid, guidance).await
 }
@@ -132,7 +132,7 @@ pub(crate) async fn describe<P: Platform>(
 /// The entry that stores a copy's details, if they have changed. A script or OCF agent has none.
 pub(super) fn description(state: &State, package: &PackageName, node: NodeId, details: Details) -> Option<Command> {
     let group = Group::of(state, state.packages.get(package)?)?;
-    if group.database().is_none() && group.redis().is_none() {
+    if !group.capabilities.reports_details {
         return None;
     }
     let details = details.at_level(state.level);
@@ -150,11 +150,11 @@ fn unit_to_stop(state: &State, package: &PackageName, orders: &Orders) -> Option
     if orders.state.is_none() || state.maintenance.of(package).is_some() {
         return None;
     }
-    Group::of(state, state.packages.get(package)?)?.database()?.unit()
+    Group::of(state, state.packages.get(package)?)?.service.unit_to_stop()
 }
 
-/// The names that the distribution's unit for a seeded Redis may have.
+/// The names that the distribution's unit for a seeded service may have.
 fn units_to_mask(state: &State, package: &PackageName) -> Option<Vec<String>> {
     let group = Group::of(state, state.packages.get(package)?).filter(|group| group.is_seeded())?;
-    Some(group.redis()?.units())
+    group.service.units_to_mask()
 }

@@ -70,7 +70,7 @@ impl<P: Platform> LocalPackages<P> {
                     let event = PackageEvent::Waits { part: part.clone(), resource: resource.name.clone(), token, why };
                     cx.send(Event::Package(event));
                 };
-                if let Some(service) = resource.kind.hold().replicated() {
+                if let Some(service) = resource.hold().replicated() {
                     target.resource = resource.clone();
                     return cx.keeper_host.start_replica(&cx.consensus, &target, service, report_wait).await;
                 }
@@ -109,12 +109,12 @@ impl<P: Platform> LocalPackages<P> {
     /// Spawns a health check, which runs concurrently with other actions.
     fn check(&self, part: Part, target: Target) {
         let is_awaited = self.runners.get(&part).is_some_and(|one| one.supervisor.awaits_check(&target.resource.name));
-        if target.resource.kind.hold().unit().is_some() {
+        if target.resource.hold().unit().is_some() {
             return self.check_unit(part, target, is_awaited);
         }
         self.cx.spawn("health check", |cx| async move {
             let keeper_host = &cx.keeper_host;
-            let steering = target.resource.kind.spec().steering();
+            let steering = target.resource.steering();
             let finding = match steering {
                 Some(Steering::Provider(cloud)) => keeper_host.steer(&cx.consensus, &target, cloud).await,
                 None if !is_awaited => check::routine_finding(keeper_host, &target).await,

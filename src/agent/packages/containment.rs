@@ -230,7 +230,7 @@ impl<P: Platform> LocalPackages<P> {
 /// Whether the package itself mounts a filesystem there. That resource already shows the guarantee.
 fn mounts(state: &State, package: &PackageName, point: &str) -> bool {
     let mut resources = state.packages.get(package).into_iter().flat_map(|entry| &entry.definition.resources);
-    resources.any(|resource| matches!(resource.kind.hold(), Hold::Mount(own) if own.mount == point))
+    resources.any(|resource| matches!(resource.hold(), Hold::Mount(own) if own.mount == point))
 }
 
 fn add_instance(report: &mut ContainmentReport, instance: &Instance) {

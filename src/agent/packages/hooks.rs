@@ -39,7 +39,7 @@ impl<P: Platform> LocalPackages<P> {
     ) -> Vec<(Target, NodeRole)> {
         let mut due = Vec::new();
         let Some((member, entry)) = state.nodes.get(&self.cx.me).zip(state.packages.get(package)) else { return due };
-        for resource in entry.definition.resources.iter().filter(|resource| resource.kind.hooks().is_some()) {
+        for resource in entry.definition.resources.iter().filter(|resource| resource.hooks().is_some()) {
             let idle = self.idle_role(state, entry, &member.name, keeper);
             let announced = self.cx.keeper_host.ops.roles.with(package, &resource.name, |record| {
                 record.idle = idle;

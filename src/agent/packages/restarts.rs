@@ -29,7 +29,7 @@ impl<P: Platform> LocalPackages<P> {
         let resource = resource.clone();
         let began = self.cx.platform.wall();
         self.cx.spawn("stop timeout query", |cx| async move {
-            let delay = match cx.platform.inspector().zip(resource.kind.hold().unit()) {
+            let delay = match cx.platform.inspector().zip(resource.hold().unit()) {
                 Some((inspector, unit)) => inspector.unit_kill_delay(unit, resource.stop_timeout).await,
                 None => Some(resource.stop_timeout),
             };

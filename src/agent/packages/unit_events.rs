@@ -43,7 +43,7 @@ impl<P: Platform> LocalPackages<P> {
             } else {
                 check::routine_finding(&cx.keeper_host, &target).await
             };
-            let activity = match inspector.zip(target.resource.kind.hold().unit()) {
+            let activity = match inspector.zip(target.resource.hold().unit()) {
                 Some((inspector, unit)) if finding != Finding::Well => inspector.unit_activity(unit).await,
                 Some(_) | None => None,
             };
@@ -106,7 +106,7 @@ pub(super) async fn with_unit_timeout<P: Platform>(
     resource: &Resource,
     token: Token,
 ) -> Resource {
-    let own = match cx.platform.inspector().zip(resource.kind.hold().unit()) {
+    let own = match cx.platform.inspector().zip(resource.hold().unit()) {
         Some((inspector, unit)) => inspector.unit_start_timeout(unit).await,
         None => None,
     };

@@ -84,7 +84,7 @@ fn units(state: &State, me: NodeId, inspector: Option<&dyn Inspector>) -> BTreeS
         replaced.into_iter().chain([&entry.definition])
     });
     for resource in definitions.flat_map(|definition| &definition.resources) {
-        let Some(unit) = resource.kind.hold().unit() else { continue };
+        let Some(unit) = resource.hold().unit() else { continue };
         inspector.inspect(|inspector| inspector.set_unfenced(unit, resource.is_unfenced()));
         units.insert(unit.to_owned());
     }

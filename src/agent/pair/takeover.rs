@@ -237,8 +237,8 @@ impl<P: Platform> Takeover<P> {
 fn floating_addresses(state: &State, node: NodeId) -> Vec<(IpResource, bool)> {
     let owned = state.packages.values().filter(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
     let address = |resource: &Resource| {
-        let uses_arp = resource.kind.ip_options().is_none_or(|options| options.announce.is_arp());
-        Some((resource.kind.hold().address()?.clone(), uses_arp))
+        let uses_arp = resource.options.ip.announce.is_arp();
+        Some((resource.hold().address()?.clone(), uses_arp))
     };
     owned.flat_map(|entry| &entry.definition.resources).filter_map(address).take(ADDRESSES_PROBED_MAX).collect()
 }

@@ -10,7 +10,7 @@ use crate::agent::platform::Platform;
 use crate::api::types::Examined;
 use crate::engine::{Feature, NodeId, State, steering};
 use crate::package::conflict::find_conflicts;
-use crate::package::kind::{DELAY_KEY, Replicated};
+use crate::package::kind::DELAY_KEY;
 use crate::package::need::Meaning;
 use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, needs};
 
@@ -73,7 +73,7 @@ impl<P: Platform> Agent<P> {
             all.map(|need| need.resource).collect()
         };
         let is_follower =
-            matches!(package.replicated(), Some((_, Replicated::Postgresql(it))) if it.followers.contains(&self.name));
+            package.replicated().is_some_and(|(_, service)| service.capabilities().followers.contains(&self.name));
         let probes = self.consensus.read(|state| state.probes(&package, self.me));
         let outcomes = probes.iter().map(|probe| self.keeper_host.run_probe(&package.name, probe, false));
         let outcomes = futures::future::join_all(outcomes);

@@ -12,7 +12,7 @@ use crate::api::types::operations::{Namespace, RELOAD_WATCH, reload_limit};
 use crate::engine::replication::Role;
 use crate::engine::rollout::{self, definition};
 use crate::engine::{NodeId, SessionId, Token};
-use crate::package::kind::{Hold, Replicated};
+use crate::package::kind::Hold;
 use crate::package::parse::signal::word;
 use crate::package::{On, PackageName, Question, Resource, ResourceName};
 use crate::resource::instance::CHECK_VARIABLE;
@@ -61,10 +61,10 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn reload_and_verify(&self, target: &Target, pid: i32, signal: Option<i32>) -> Result<String, String> {
-        if target.resource.kind.hooks().is_some() {
+        if target.resource.hooks().is_some() {
             return Ok("hooks have nothing to reload".to_owned());
         }
-        let done = match target.resource.kind.hold() {
+        let done = match target.resource.hold() {
             Hold::Program(_) => self.signal_program(pid, signal)?,
             Hold::Replica(service) if signal.is_none() => {
                 if !self.reload_copy(target, pid).await? {
@@ -72,11 +72,10 @@ impl<P: Platform> Agent<P> {
                     return Ok(format!("{sent}; the copy reloads in the background, see `pkgctl logs`"));
                 }
                 let done = "reloaded the copy".to_owned();
-                match service {
-                    // Their drivers verify the result.
-                    Replicated::Postgresql(_) | Replicated::Drbd(_) | Replicated::Redis(_) => return Ok(done),
-                    Replicated::Script(..) | Replicated::Agent(_) => done,
+                if service.capabilities().verifies_reload {
+                    return Ok(done);
                 }
+                done
             }
             _ => reload::run(self.keeper_host.as_ref(), target, signal).await?,
         };
@@ -145,7 +144,7 @@ impl<P: Platform> Agent<P> {
             .with_instance_variables(&target.place(), reload::context(self.keeper_host.as_ref(), &target));
         spec.environment.remove(CHECK_VARIABLE);
         Secrets::resolve(&self.platform, &mut spec, true).await.map_err(|trouble| trouble.to_string())?;
-        let pid = target.resource.kind.hold().unit().is_none().then_some(pid);
+        let pid = target.resource.hold().unit().is_none().then_some(pid);
         Ok(Some(Namespace { pid, directory: spec.working_directory, environment: spec.environment }))
     }
 

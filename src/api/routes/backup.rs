@@ -87,8 +87,7 @@ fn warnings(settings: &Settings, state: &ClusterState) -> Vec<String> {
         )
     });
     let new = settings.packages.iter().filter(|package| !state.packages.contains_key(&package.name));
-    let with_lun =
-        new.filter(|package| package.resources.iter().any(|one| matches!(one.kind.hold(), Hold::Reservation(_))));
+    let with_lun = new.filter(|package| package.resources.iter().any(|one| matches!(one.hold(), Hold::Reservation(_))));
     let luns = with_lun.map(|package| {
         format!(
             "package '{}' has a LUN that the old cluster may have left reserved. If the package does not start, \

@@ -15,9 +15,8 @@ use crate::engine::command::StopScope;
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
-use crate::package::kind::{
-    DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, RUNNING_SERVER_KEY, Replicated, TARGET_KEY, VERSION_KEY,
-};
+use crate::package::kind::Capabilities;
+use crate::package::kind::{DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, TARGET_KEY, VERSION_KEY};
 use crate::package::need::Meaning;
 use crate::package::{Finding, NodeName, Package, PackageName};
 
@@ -57,12 +56,7 @@ pub(super) async fn seed<D: Backend>(
     if !has_served
         && let Some(definition) = backend.read(|state| Some(state.packages.get(&package)?.definition.clone()))
     {
-        // A second server would overwrite the files of one that the takeover cannot identify.
-        check_redis(&backend, &definition, RUNNING_SERVER_KEY).await?;
-        // An empty node gets its copy without a further command, and uses its own configuration files.
-        if matches!(definition.replicated(), Some((_, Replicated::Postgresql(_)))) {
-            check_all_nodes(&backend, &definition, LISTEN_KEY).await?;
-        }
+        check_all_nodes(&backend, &definition, |capabilities| capabilities.seed_obstacle).await?;
     }
     if !has_served && !accept_loss {
         compare_copies(&backend, &package, &node).await?;
@@ -119,7 +113,7 @@ pub(super) async fn adopt<D: Backend>(
     change(&backend, Command::ChangeReplication { package, revision, change: adopted }, by).await
 }
 
-/// Finds the obstacles on a node before its PostgreSQL or Redis server is stopped.
+/// Finds the obstacles on a node before its server is stopped.
 async fn check_node<D: Backend>(
     backend: &D,
     package: &PackageName,
@@ -128,7 +122,10 @@ async fn check_node<D: Backend>(
 ) -> Result<(), ApiError> {
     let definition = backend.read(|state| {
         let group = Group::of(state, state.packages.get(package)?)?;
-        (group.manages_files || group.redis().is_some())
+        group
+            .capabilities
+            .inspected_product
+            .is_some()
             .then(|| (group.entry.definition.clone(), group.stored.claim.is_some()))
     });
     let Some((definition, has_served)) = definition else { return Ok(()) };
@@ -152,15 +149,15 @@ async fn check_node<D: Backend>(
     }
 }
 
-/// Refuses an operation on a Redis package if any node has the finding with this key.
-pub(super) async fn check_redis<D: Backend>(backend: &D, package: &Package, key: &str) -> Result<(), ApiError> {
-    if !matches!(package.replicated(), Some((_, Replicated::Redis(_)))) {
+/// Refuses an operation if any node has the obstacle that the package's driver names for it.
+pub(super) async fn check_all_nodes<D: Backend>(
+    backend: &D,
+    package: &Package,
+    obstacle: fn(Capabilities<'_>) -> Option<&'static str>,
+) -> Result<(), ApiError> {
+    let Some(key) = package.replicated().and_then(|(_, service)| obstacle(service.capabilities())) else {
         return Ok(());
-    }
-    check_all_nodes(backend, package, key).await
-}
-
-async fn check_all_nodes<D: Backend>(backend: &D, package: &Package, key: &str) -> Result<(), ApiError> {
+    };
     for answer in inspect(backend, package, |_| true).await {
         if let Some(finding) = answer.findings.iter().find(|finding| finding.key == key) {
             return Err(ApiError::conflict(format!(
@@ -207,7 +204,7 @@ pub(super) async fn check_saved<D: Backend>(
 async fn compare_copies<D: Backend>(backend: &D, package: &PackageName, chosen: &NodeName) -> Result<(), ApiError> {
     let found = backend.read(|state| {
         let group = Group::of(state, state.packages.get(package)?)?;
-        let is_comparable = group.manages_files || group.redis().is_some_and(|redis| !redis.cache);
+        let is_comparable = group.capabilities.has_lineage;
         let chosen = state.node_named(chosen).filter(|node| is_comparable && state.session_of(*node).is_some())?;
         let others = group.listed().filter(|node| *node != chosen && state.session_of(*node).is_some());
         let others: Vec<(NodeId, String)> = others.map(|node| (node, state.name_of(node))).collect();
@@ -303,17 +300,7 @@ pub(super) async fn check_configuration<D: Backend>(backend: &D, new: &Package) 
 }
 
 fn has_new_configuration(stored: Option<Group<'_>>, new: &Package) -> bool {
-    match new.replicated().map(|(_, service)| service) {
-        Some(Replicated::Postgresql(database)) => {
-            let old = stored.and_then(Group::database);
-            old.is_some_and(|old| old.bin() != database.bin())
-                || old.map_or_default(|old| old.configuration.clone()) != database.configuration
-        }
-        Some(Replicated::Redis(redis)) => {
-            redis.persistent && stored.and_then(Group::redis).is_none_or(|old| !old.persistent)
-        }
-        Some(Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_)) | None => false,
-    }
+    new.replicated().is_some_and(|(_, service)| service.needs_inspection(stored.map(|group| group.service)))
 }
 
 async fn submit<D: Backend>(

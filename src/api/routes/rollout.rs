@@ -18,7 +18,6 @@ use crate::engine::outcome::rollout::RolloutStatus;
 use crate::engine::preflight::{restart_outage, start_outage, update_outage};
 use crate::engine::state::Desired;
 use crate::engine::{Command, LogIndex, Rejected};
-use crate::package::kind::PASSWORD_KEY;
 use crate::package::text::changes_resources;
 use crate::package::{NodeName, Package, PackageName, restart_needed};
 
@@ -42,8 +41,7 @@ pub(super) async fn restart<D: Backend>(
     let restarted = backend.read(|state| affected(state, |entry| entry.definition.name == package));
     let warnings = outdated_units::warnings(&backend, &restarted).await;
     if let Some(definition) = checked {
-        // A replica that restarts with another password than the primary's cannot follow it.
-        super::replicas::check_redis(&backend, &definition, PASSWORD_KEY).await?;
+        super::replicas::check_all_nodes(&backend, &definition, |capabilities| capabilities.restart_obstacle).await?;
         super::replicas::check_saved(&backend, &package, &StopScope::Owner).await?;
         if let Some(why) = outage(&backend, &definition, true, &by).await? {
             return Err(refusal("restart", &package, &why));

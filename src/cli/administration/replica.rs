@@ -1,6 +1,6 @@
 //! `pkgctl replica`: shows, seeds, rebuilds and adopts the copies of replicated resources.
 
-mod clients;
+mod postgresql;
 
 use std::time::Duration;
 
@@ -22,7 +22,6 @@ use crate::engine::outcome::start::started;
 use crate::engine::replication::{FileComparison, ReplicaView};
 use crate::engine::state::Desired;
 use crate::engine::view::{NodeView, PackageView};
-use crate::package::kind::Replicated;
 use crate::package::{Finding, NodeName, Package, PackageName};
 
 /// A rebuild has failed if its problem lasts this long. Stopping the distribution's server takes a moment, for example.
@@ -101,7 +100,7 @@ async fn start_adopted_standby(client: &Client, out: &Out, verb: &Adopt) -> Resu
         return Ok(None);
     }
     await_copy(client, out, package, node, Source::Adoption).await?;
-    clients::report_files(client, out, package, node).await
+    postgresql::report_files(client, out, package, node).await
 }
 
 pub(in crate::cli) async fn replica(client: &Client, out: &Out, verb: &ReplicaCommand) -> Result<(), Failed> {
@@ -121,7 +120,7 @@ pub(in crate::cli) async fn replica(client: &Client, out: &Out, verb: &ReplicaCo
             }
             let client = &client.after_change();
             until_in_sync(client, out, package, node).await?;
-            let files = clients::report_files(client, out, package, node).await?;
+            let files = postgresql::report_files(client, out, package, node).await?;
             print_result(client, out, package, files).await
         }
     }
@@ -155,7 +154,7 @@ async fn seed(
 ) -> Result<(), Failed> {
     let from = &request.node;
     // Only a running server can list its roles: the old one now, or else the new one once it has started.
-    let mut warnings = if no_wait { clients::login_warnings(client, package, from).await } else { Vec::new() };
+    let mut warnings = if no_wait { postgresql::login_warnings(client, package, from).await } else { Vec::new() };
     let _: Changed = client.call(Route::SeedPackage.of(&package), request).await?;
     let run = client.call(Route::RunPackage.of(&package), &NodeRequest { node: None }).await;
     let _: Changed = run.map_err(|failed| failed.after("the copy was chosen, but the package was not started"))?;
@@ -166,7 +165,7 @@ async fn seed(
                 Ok(None) | Err(_) => failed,
             });
         }
-        warnings = clients::login_warnings(client, package, from).await;
+        warnings = postgresql::login_warnings(client, package, from).await;
     }
     let copies = copies(client, Some(package)).await?;
     warnings.extend(copies.iter().filter(|copy| copy.node == *from).flat_map(|copy| copy.warnings.clone()));
@@ -281,10 +280,7 @@ pub(in crate::cli) async fn until_reloaded(
     old: &Package,
     new: &Package,
 ) -> Result<(), Failed> {
-    let configuration = |package: &Package| match package.replicated() {
-        Some((_, Replicated::Postgresql(database))) => Some(database.configuration.checksum()),
-        _ => None,
-    };
+    let configuration = |package: &Package| package.replicated()?.1.configuration_checksum();
     if configuration(new).is_none() || configuration(old) == configuration(new) {
         return Ok(());
     }

@@ -190,7 +190,7 @@ fn runs_again(view: &PackageView, before: &PackageView) -> Outcome {
 pub(super) fn paste_warnings(definition: &Package) -> Vec<String> {
     let mut found = Vec::new();
     for resource in &definition.resources {
-        found.extend(resource.kind.spec().passed_on().into_iter().filter_map(|word| {
+        found.extend(resource.passed_on().into_iter().filter_map(|word| {
             let what = pasted::odd(word)?;
             Some(format!("a value in resource {} contains {what}; retype it if that is unintended", resource.name))
         }));

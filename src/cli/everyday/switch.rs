@@ -12,7 +12,7 @@ use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
 use crate::engine::outcome::switchover;
 use crate::engine::view::PackageView;
-use crate::package::kind::{Replicated, ReplicationMode};
+use crate::package::kind::ReplicationMode;
 use crate::package::{NodeName, PackageName};
 
 /// `pkgctl move`.
@@ -61,7 +61,8 @@ pub async fn switch(client: &Client, out: &Out, verb: &Move) -> Result<(), Faile
 async fn note_unverified_position(client: &Client, out: &Out, moving: &Moving) {
     let Ok(detail) = client.get::<PackageDetail>(Route::Package.of(&moving.package)).await else { return };
     let Some((resource, service)) = detail.definition.replicated() else { return };
-    if matches!(service, Replicated::Script(_, ReplicationMode::Async) | Replicated::Agent(_)) {
+    let capabilities = service.capabilities();
+    if capabilities.mode == ReplicationMode::Async && !capabilities.promotes_by_position {
         out.progress(&format!(
             "note: pkgctl cannot verify the position of the asynchronous copy of '{}' on {}, so this move can lose the \
              latest writes",

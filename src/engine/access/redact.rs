@@ -63,7 +63,7 @@ impl Redactor {
 
     fn add_package(&mut self, package: &Package) {
         for resource in &package.resources {
-            for (key, value) in resource.kind.spec().values() {
+            for (key, value) in resource.values() {
                 if matches!(key, "command" | "environment" | "parameters") {
                     self.add_setting(key, &value, false);
                 }

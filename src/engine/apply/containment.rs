@@ -64,9 +64,8 @@ pub(super) fn redefine(state: &mut State, new: &Package) {
     let (Some(old), Some(containment)) = (state.packages.get(&new.name), state.containment.get_mut(&new.name)) else {
         return;
     };
-    let is_unchanged = |was: &Resource| {
-        new.resources.iter().any(|is| is.name == was.name && is.on == was.on && is.kind.runs_alike(&was.kind))
-    };
+    let is_unchanged =
+        |was: &Resource| new.resources.iter().any(|is| is.name == was.name && is.on == was.on && is.runs_alike(was));
     for resource in old.definition.resources.iter().filter(|resource| !is_unchanged(resource)) {
         containment.exempt.remove(&resource.name);
     }

@@ -9,7 +9,7 @@ use crate::package::PackageName;
 /// Called after `change` has changed the claim, or the copy on `node`.
 pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, change: &Change) {
     let group = state.packages.get(package).and_then(|entry| Group::of(state, entry));
-    let is_database = group.and_then(Group::database).is_some();
+    let is_database = group.is_some_and(|group| group.capabilities.manages_files);
     let protected = group.filter(|group| group.is_durable());
     let is_durable = protected.and_then(|group| group.appends(node)) == Some(true);
     let promoted_with = protected.and_then(|group| group.stream_end(node));

@@ -9,7 +9,8 @@ use crate::engine::replication::{
 };
 use crate::engine::state::Desired;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State};
-use crate::package::kind::{PostgresqlResource, Replicated, ReplicationMode};
+use crate::package::kind::Capabilities;
+use crate::package::kind::{Replicated, ReplicationMode};
 use crate::package::{NodeName, Package, PackageName};
 
 /// The event that a change records: its kind, node and text. A change without one does not raise the revision.
@@ -47,7 +48,7 @@ pub(super) fn change(
             return Err(refused(format!("this node is no longer the primary of '{package}'")));
         }
         let in_sync = group.in_sync().filter_map(|node| Some((node, group.copy(node).id?))).collect();
-        let is_adoptable = group.manages_files && step.state.supports(Feature::CopyAdoption);
+        let is_adoptable = group.capabilities.manages_files && step.state.supports(Feature::CopyAdoption);
         step.state.change_copy_history(package, |history| {
             history.final_position = Some(position.unwrap_or(UNKNOWN_POSITION));
             history.graceful_stop = match *position {
@@ -97,7 +98,7 @@ pub(super) fn change(
 /// `None` for the first primary after a seed, which has no predecessor.
 fn writes_after_promotion(group: Group<'_>, node: NodeId) -> Option<Writes> {
     group.stored.claim?;
-    Some(match group.mode {
+    Some(match group.capabilities.mode {
         ReplicationMode::Sync => Writes::Kept,
         ReplicationMode::Async if group.known_loss(node).is_some() => Writes::Lost,
         ReplicationMode::Async => Writes::MayBeLost,
@@ -205,7 +206,7 @@ impl Draft<'_> {
         self.stored
             .copies
             .values_mut()
-            .for_each(|copy| *copy = if group.can_rebuild { replaced } else { Replica::default() });
+            .for_each(|copy| *copy = if group.capabilities.can_rebuild { replaced } else { Replica::default() });
         self.stored.copies.insert(node, Replica { state: SyncState::InSync, ..Replica::default() });
         self.stored.password.get_or_insert_with(|| Password(clip(&password.0)));
         (self.stored.dataset, self.stored.claim, self.stored.floor) = (None, None, 0);
@@ -262,7 +263,7 @@ impl Draft<'_> {
     fn admit(&mut self, node: NodeId) -> Outcome {
         self.primary()?;
         let copy = self.group.copy(node);
-        if copy.state != SyncState::Joining || self.group.mode != ReplicationMode::Sync {
+        if copy.state != SyncState::Joining || self.group.capabilities.mode != ReplicationMode::Sync {
             return Err(format!(
                 "cannot mark the copy on {} as in sync: it is not a synchronous copy in the state `joining`",
                 self.name(node)
@@ -329,7 +330,7 @@ impl Draft<'_> {
     fn rebuild(&mut self, node: NodeId, replace: bool) -> Outcome {
         let name = self.name(node);
         let copy = self.group.copy(node);
-        if !self.group.can_rebuild {
+        if !self.group.capabilities.can_rebuild {
             return Err(
                 "only PostgreSQL and DRBD copies can be rebuilt; other services resynchronize themselves".to_owned()
             );
@@ -366,8 +367,10 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
     if new.resources.iter().filter(|resource| resource.is_replicated()).count() > 1 {
         problems.push(format!("package '{name}' has several replicated resources; give each its own package"));
     }
-    if let Some((_, service)) = new.replicated().filter(|(_, it)| it.min_copies() as usize > new.nodes.len()) {
-        let copies = service.min_copies();
+    if let Some((_, service)) =
+        new.replicated().filter(|(_, it)| it.capabilities().min_copies as usize > new.nodes.len())
+    {
+        let copies = service.capabilities().min_copies;
         problems.push(format!(
             "min_copies is {copies}, but '{name}' lists fewer nodes, so no write could complete; lower min_copies or \
              list more nodes"
@@ -376,8 +379,8 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
     if matches!(new.replicated(), Some((_, Replicated::Drbd(_)))) && (new.nodes.len() != 2 || new.wishes.all_nodes) {
         problems.push(format!("DRBD replicates between exactly two nodes; list those two in 'nodes' of '{name}'"));
     }
-    if let Some((_, Replicated::Postgresql(database))) = new.replicated() {
-        problems.extend(follower_problem(state, new, database));
+    if let Some((_, service)) = new.replicated() {
+        problems.extend(follower_problem(state, new, service.capabilities()));
     }
     let Some(entry) = state.packages.get(name) else { return };
     if is_other_service(&entry.definition, new) {
@@ -393,16 +396,16 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
     }
 }
 
-fn follower_problem(state: &State, new: &Package, database: &PostgresqlResource) -> Option<String> {
-    let followers = Some(&database.followers).filter(|followers| !followers.is_empty())?;
+fn follower_problem(state: &State, new: &Package, capabilities: Capabilities<'_>) -> Option<String> {
+    let Capabilities { followers, min_copies, .. } = capabilities;
+    if followers.is_empty() {
+        return None;
+    }
     if let Some(node) = followers.iter().find(|node| !new.nodes.contains(node)) {
         return Some(format!("the follower {node} is not in 'nodes' of '{}'; list it there too", new.name));
     }
-    if new.nodes.iter().filter(|node| !followers.contains(node)).count() < database.min_copies as usize {
-        return Some(format!(
-            "at least min_copies ({}) nodes must not be followers; list more nodes",
-            database.min_copies
-        ));
+    if new.nodes.iter().filter(|node| !followers.contains(node)).count() < min_copies as usize {
+        return Some(format!("at least min_copies ({min_copies}) nodes must not be followers; list more nodes"));
     }
     let group = Group::of(state, state.packages.get(&new.name)?)?;
     let primary = group.stored.claim.map(|claim| claim.node).filter(|node| !group.is_follower(*node))?;
@@ -421,7 +424,9 @@ pub(super) fn redefine(state: &mut State, new: &Package) {
 
 fn is_other_service(old: &Package, new: &Package) -> bool {
     let service = |package: &Package| {
-        package.replicated().map(|(resource, service)| (resource.name.clone(), resource.kind.word(), service.mode()))
+        package
+            .replicated()
+            .map(|(resource, service)| (resource.name.clone(), resource.kind.word(), service.capabilities().mode))
     };
     service(old) != service(new)
 }
@@ -449,7 +454,8 @@ pub fn check_removal(state: &State, node: NodeId) -> Result<(), String> {
 
 /// R10.
 fn check_last_copy(group: Group<'_>, stays: impl Fn(NodeId) -> bool) -> Result<(), String> {
-    let is_current = |node: &NodeId| group.mode == ReplicationMode::Async || group.in_sync().any(|it| it == *node);
+    let is_current =
+        |node: &NodeId| group.capabilities.mode == ReplicationMode::Async || group.in_sync().any(|it| it == *node);
     let current: Vec<NodeId> = group.members().filter(is_current).collect();
     if current.is_empty() || current.iter().copied().any(stays) {
         return Ok(());

@@ -110,7 +110,7 @@ fn check_addresses(state: &State, definition: &Package, problems: &mut Vec<Strin
     let per_link = state.supports(Feature::LinkLocalPerInterface);
     let mut earlier: Vec<&IpResource> = Vec::new();
     for resource in &definition.resources {
-        let Some(ip) = resource.kind.hold().address() else { continue };
+        let Some(ip) = resource.hold().address() else { continue };
         let address = ip.address;
         let is_repeated = if per_link {
             earlier.iter().any(|other| other.collides_with(ip))

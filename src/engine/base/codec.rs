@@ -93,6 +93,7 @@ mod tests {
             on: On::Owner,
             start_timeout: Millis(1),
             stop_timeout: Millis(2),
+            options: Default::default(),
             check: None,
             kind: Kind::Ip(IpResource { address: "fd00::1".parse().unwrap(), prefix: 64, device: "eth0".into() }),
         }

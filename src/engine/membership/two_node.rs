@@ -232,7 +232,8 @@ impl State {
 impl Group<'_> {
     /// Whether commits on another node's primary cannot complete while this node is absent.
     pub(crate) fn waits_for(self, node: NodeId) -> bool {
-        let is_sync = self.mode == ReplicationMode::Sync && self.primary().is_some_and(|claim| claim.node != node);
-        is_sync && (self.min_copies >= 2 || self.members().any(|member| member == node))
+        let is_sync =
+            self.capabilities.mode == ReplicationMode::Sync && self.primary().is_some_and(|claim| claim.node != node);
+        is_sync && (self.capabilities.min_copies >= 2 || self.members().any(|member| member == node))
     }
 }

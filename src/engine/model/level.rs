@@ -306,29 +306,29 @@ fn resource_level(resource: &Resource) -> Level {
 
 /// The level that a resource's keys need, whatever its kind.
 fn options_level(resource: &Resource) -> Level {
-    if matches!(resource.kind.hold().replicated(), Some(Replicated::Redis(redis)) if redis.cache) {
+    if resource.values().iter().any(|(key, _)| *key == "cache") {
         return Feature::CompleteCopies.level();
     }
-    if resource.kind.fails_over_without_fencing() {
+    if resource.options.failover_without_fencing {
         return Feature::ConfirmedTakeovers.level();
     }
-    if !resource.kind.compared_files().is_empty() {
+    if !resource.options.compare_files.is_empty() {
         return Feature::FileInventories.level();
     }
-    if resource.kind.options().is_some() || resource.kind.hold().timer().is_some() {
+    if !resource.options.source_for.is_empty() || resource.options.harmless || resource.hold().timer().is_some() {
         return Level::FIFTH;
     }
-    if matches!(resource.kind.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
-        || resource.kind.is_persistent()
-        || resource.kind.disables_tickles()
-        || resource.kind.forces_unmount()
-        || resource.kind.hooks().is_some()
+    if matches!(resource.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
+        || resource.options.persistent
+        || resource.options.ip.no_tickle
+        || resource.options.force_unmount
+        || resource.hooks().is_some()
         || resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::HostCommand(_)))
-        || resource.kind.verification().is_some()
+        || resource.options.verification != Default::default()
     {
         return Level::FOURTH;
     }
-    let reads_files = resource.kind.spec().needs().iter().any(|(_, thing)| matches!(thing, Thing::Secret(_)));
+    let reads_files = resource.needs().iter().any(|(_, thing)| matches!(thing, Thing::Secret(_)));
     let has_request = resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::Request(_)));
     if reads_files || has_request {
         return Level::THIRD;

@@ -72,7 +72,7 @@ impl DeadInterfaces {
 
     /// Describes a dead interface that carries one of the package's addresses.
     pub(crate) fn needed_by(&self, package: &Package) -> Option<String> {
-        package.resources.iter().filter_map(|resource| resource.kind.hold().address()).find_map(|ip| {
+        package.resources.iter().filter_map(|resource| resource.hold().address()).find_map(|ip| {
             let interface = ip.interface();
             let by = if ip.device.is_empty() { "interface on " } else { "" };
             self.why(&interface).map(|why| format!("its {by}{interface} {why}"))

@@ -18,7 +18,7 @@ const BACKOFF: Backoff = Backoff { first: Duration::from_millis(500), max: Durat
 /// Counts a new owner. Tokens cannot serve as the count, because they outgrow the 32 bits of a metric.
 pub(in crate::engine) fn count_ownership(state: &mut State, package: &PackageName) {
     let mut resources = state.packages.get(package).into_iter().flat_map(|entry| &entry.definition.resources);
-    if resources.any(|resource| resource.kind.announces_route()) {
+    if resources.any(|resource| resource.announces_route()) {
         *state.ownerships.entry(package.clone()).or_default() += 1;
     }
 }
@@ -35,7 +35,7 @@ pub(crate) fn route_metric(state: &State, package: &PackageName) -> u32 {
 pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<Finding> {
     let mut findings = Vec::new();
     for resource in &package.resources {
-        let routes = resource.kind.ip_options().into_iter().flat_map(|options| &options.routes);
+        let routes = resource.options.ip.routes.iter();
         for route in routes.filter(|route| route.to.prefix_len() > 0 || !state.supports(Feature::DefaultRoutes)) {
             let covered = state.nodes.values().find(|node| {
                 std::iter::once(&node.address).chain(&node.links).any(|address| route.to.contains(&address.ip()))

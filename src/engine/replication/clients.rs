@@ -14,7 +14,7 @@ pub(crate) fn client_addresses(package: &Package) -> Vec<IpAddr> {
         return Vec::new();
     }
     let address = |hold| if let Hold::Address(ip) = hold { Some(ip.address) } else { None };
-    package.resources.iter().filter_map(|resource| address(resource.kind.hold())).collect()
+    package.resources.iter().filter_map(|resource| address(resource.hold())).collect()
 }
 
 impl Group<'_> {
@@ -26,7 +26,7 @@ impl Group<'_> {
     /// The port to which clients connect. It follows the primary's only once every copy that could be promoted has that port.
     /// Otherwise a failover to a copy with another port would make that port look right.
     pub(crate) fn client_port(self) -> Option<u16> {
-        let has_address = self.entry.definition.resources.iter().any(|it| matches!(it.kind.hold(), Hold::Address(_)));
+        let has_address = self.entry.definition.resources.iter().any(|it| matches!(it.hold(), Hold::Address(_)));
         if !has_address || !self.state.supports(Feature::ClientAccess) {
             return None;
         }

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ConfigurationFiles, CopyId, Group, RedisDetails, Warning};
 use crate::engine::{Feature, Level, NodeId, Token};
-use crate::package::kind::{PostgresqlResource, Replicated};
 
 /// The physical slots that pkgctl creates begin with this.
 pub(crate) const SLOT_PREFIX: &str = "pkgctl_";
@@ -106,16 +105,8 @@ pub(crate) fn slot_name(copy: CopyId) -> String {
 }
 
 impl<'s> Group<'s> {
-    pub(crate) fn database(self) -> Option<&'s PostgresqlResource> {
-        match self.entry.definition.replicated()?.1 {
-            Replicated::Postgresql(database) => Some(database),
-            Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) | Replicated::Redis(_) => None,
-        }
-    }
-
     pub(crate) fn is_follower(self, node: NodeId) -> bool {
-        let Some(database) = self.database() else { return false };
-        self.state.nodes.get(&node).is_some_and(|node| database.followers.contains(&node.name))
+        self.state.nodes.get(&node).is_some_and(|node| self.capabilities.followers.contains(&node.name))
     }
 
     pub(crate) fn details(self, node: NodeId) -> Option<&'s Details> {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{CopyId, Group, RedisGuidance, Role, StopPlan, WalEnd, slot_name};
 use crate::engine::{NodeId, Token};
 use crate::package::Millis;
-use crate::package::kind::{PostgresqlResource, ReplicationMode};
+use crate::package::kind::PostgresqlResource;
 
 /// The input of a controller that does not depend on a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,14 +49,14 @@ pub struct Guidance {
 }
 
 impl Group<'_> {
-    /// `is_leaving`: this node's keeper is shutting down. DRBD and synchronous scripts need no guidance.
+    /// `is_leaving`: this node's keeper is shutting down.
     pub(crate) fn guidance(self, me: NodeId, is_leaving: bool) -> Option<Guidance> {
-        if self.mode == ReplicationMode::Sync && self.database().is_none() {
+        if !self.capabilities.takes_guidance {
             return None;
         }
         let resuming = self.resuming_token();
         Some(Guidance {
-            database: self.database().cloned(),
+            database: self.postgresql_guidance(),
             has_standby: self.has_standby(me),
             has_other_copy: self.has_other_copy(me),
             slot: self.slot_on_primary(me),

@@ -119,7 +119,7 @@ impl<'s> Group<'s> {
 
     /// The history that a standalone cluster starts with. It has no record of the copies themselves.
     pub(crate) fn standalone_history(self) -> CopyHistory {
-        let is_current = |node: NodeId| match self.mode {
+        let is_current = |node: NodeId| match self.capabilities.mode {
             ReplicationMode::Sync => self.in_sync().any(|other| other == node),
             ReplicationMode::Async => self.members().any(|other| other == node),
         };
@@ -151,8 +151,8 @@ impl<'s> Group<'s> {
         let catch_up = match owner {
             Some(_) if is_leaving || self.state.is_being_removed_or_stopping(me) => share.min(SHUTDOWN_WAIT_MAX),
             Some(_) if self.is_stop_planned() => share,
-            // Redis also leaves its node for a restart, or because it cannot save, and can then still feed its replica.
-            Some(owner) if self.redis().is_some() && self.is_moving_with_network(owner) => share,
+            // Such a primary also leaves its node for a restart, or because it cannot save, and can then still feed its replica.
+            Some(owner) if self.capabilities.promotes_by_position && self.is_moving_with_network(owner) => share,
             Some(_) | None => Millis(0),
         };
         let target = owner.and_then(|owner| self.copy(owner.moving_to.as_ref()?.to).id);
@@ -194,7 +194,7 @@ impl<'s> Group<'s> {
 
     /// After a halt, the last primary starts first: it has the final WAL, and an administrator may have worked on it.
     pub(crate) fn first_after_halt(self) -> Option<NodeId> {
-        if !self.history().was_halted || (!self.can_rebuild && self.redis().is_none()) {
+        if !self.history().was_halted || !self.capabilities.resumes_after_halt {
             return None;
         }
         let has_failed =
@@ -204,7 +204,7 @@ impl<'s> Group<'s> {
 
     /// The last primary of a database, once it is back after losing its lease. A promotion would lose its replication slots.
     pub(crate) fn first_after_lease_loss(self) -> Option<NodeId> {
-        if !self.manages_files {
+        if !self.capabilities.manages_files {
             return None;
         }
         let claim = self.stored.claim?;
@@ -219,7 +219,7 @@ impl<'s> Group<'s> {
     /// The sign of that loss is a replica that has got a new lease without being dropped. In a pair, a takeover leaves the same sign.
     pub(crate) fn awaited_primary(self, candidate: NodeId, now: WallMillis) -> Option<NodeId> {
         let state = self.state;
-        if !self.manages_files || state.two_node.on {
+        if !self.capabilities.manages_files || state.two_node.on {
             return None;
         }
         let node = self.stored.claim?.node;

@@ -8,23 +8,19 @@
 //! - `monitor`: the entries that follow from an observation. `view`: the status of each copy.
 //! - `guidance`: further input for a controller. `details`: its further reports. `warnings`: the risks that follow from them.
 //! - `history`: the facts that outlast a primary. `clients`: whether clients could reach a copy.
-//! - `adoption`: copies that were moved to another disk, and standbys that pkgctl has not made.
-//! - `redis`: the order of Redis copies by their data. `completeness`: which of them may be promoted at all.
-//! - `lineage`: what a first seed compares. `takeover`: the running Redis that it replaces.
+//! - `lineage`: what a first seed compares.
+//! - `postgresql` and `redis`: the rules of one driver. The other files ask only for its capabilities.
 
-mod adoption;
 mod clients;
-mod completeness;
 mod details;
-mod files;
 mod guidance;
 mod history;
 mod lineage;
 mod monitor;
 mod observation;
 mod orders;
+mod postgresql;
 mod redis;
-mod takeover;
 mod view;
 mod warnings;
 
@@ -33,13 +29,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::adoption::Adoption;
-pub(crate) use self::adoption::{AdoptionKind, adoption_advice};
 pub(crate) use self::clients::client_addresses;
-pub(crate) use self::completeness::Gap;
 pub use self::details::Details;
 pub(crate) use self::details::{SLOT_PREFIX, Shortfall, WalEnd, slot_name};
-pub(crate) use self::files::{ConfigurationFiles, FileComparison, FileDifferences};
 pub use self::guidance::Guidance;
 pub use self::history::CopyHistory;
 pub(crate) use self::history::{GracefulStop, StopPlan, UNKNOWN_POSITION, outside_writes_advice};
@@ -52,8 +44,12 @@ pub use self::observation::{
 };
 pub(crate) use self::orders::controller_orders;
 pub use self::orders::{Member, Orders, Upstream, orders};
+pub use self::postgresql::adoption::Adoption;
+pub(crate) use self::postgresql::adoption::{AdoptionKind, adoption_advice};
+pub(crate) use self::postgresql::files::{ConfigurationFiles, FileComparison, FileDifferences};
+pub(crate) use self::redis::completeness::Gap;
+pub use self::redis::takeover::{ServerAddress, ServerSearch};
 pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, StreamEnd, WriteRefusal};
-pub use self::takeover::{ServerAddress, ServerSearch};
 pub(crate) use self::view::replicas;
 pub use self::view::{ReplicaStatus, ReplicaView};
 pub use self::warnings::Warning;
@@ -61,6 +57,7 @@ use super::state::{DatagramKey, Eligibility, PackageEntry};
 use super::{LogIndex, NodeId, State, Token};
 use crate::engine::Feature;
 use crate::package::kind::ReplicationMode;
+use crate::package::kind::{Capabilities, Replicated};
 
 /// The replication state of one package.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,10 +198,8 @@ pub(crate) struct Group<'s> {
     pub state: &'s State,
     pub entry: &'s PackageEntry,
     pub stored: &'s Replication,
-    pub mode: ReplicationMode,
-    pub min_copies: u32,
-    pub manages_files: bool,
-    pub can_rebuild: bool,
+    pub service: Replicated<'s>,
+    pub capabilities: Capabilities<'s>,
 }
 
 static UNSEEDED: Replication = Replication {
@@ -222,10 +217,7 @@ impl<'s> Group<'s> {
     pub(crate) fn of(state: &'s State, entry: &'s PackageEntry) -> Option<Self> {
         let (_, service) = entry.definition.replicated()?;
         let stored = state.replication.get(&entry.definition.name).unwrap_or(&UNSEEDED);
-        let mode = service.mode();
-        let min_copies = service.min_copies();
-        let manages_files = service.manages_files();
-        Some(Self { state, entry, stored, mode, min_copies, manages_files, can_rebuild: service.can_rebuild() })
+        Some(Self { state, entry, stored, service, capabilities: service.capabilities() })
     }
 
     pub(crate) fn is_seeded(self) -> bool {
@@ -260,7 +252,8 @@ impl<'s> Group<'s> {
 
     /// Whether `min_copies` would make commits wait if these nodes were down.
     pub(crate) fn lacks_copies_without(self, absent: &std::collections::BTreeSet<NodeId>) -> bool {
-        self.min_copies >= 2 && self.in_sync().filter(|node| !absent.contains(node)).count() < self.min_copies as usize
+        self.capabilities.min_copies >= 2
+            && self.in_sync().filter(|node| !absent.contains(node)).count() < self.capabilities.min_copies as usize
     }
 
     pub(crate) fn content(self, node: NodeId) -> Content {
@@ -298,7 +291,7 @@ impl<'s> Group<'s> {
     /// Why a node with this content must not be promoted (R1, R2). The text follows the node's name.
     pub(crate) fn refusal(self, node: NodeId, content: Content) -> Option<String> {
         let package = &self.entry.definition.name;
-        let why = match (self.copy(node).state, self.mode) {
+        let why = match (self.copy(node).state, self.capabilities.mode) {
             _ if !self.is_seeded() => return Some(format!("waits for `pkgctl replica seed {package}`")),
             _ if self.is_follower(node) && self.in_sync().any(|other| !self.is_follower(other)) => {
                 "is an asynchronous follower"
@@ -335,9 +328,10 @@ impl<'s> Group<'s> {
 
     /// Whether a replica may have kept running with data that a restart loses (R14). A primary dies with its lease.
     fn may_survive(self, node: NodeId) -> bool {
-        let is_persistent = self.entry.definition.resources.iter().any(|resource| resource.kind.is_persistent());
-        let is_volatile =
-            self.state.supports(Feature::VolatileReplicas) && self.mode == ReplicationMode::Async && !is_persistent;
+        let is_persistent = self.entry.definition.resources.iter().any(|resource| resource.is_persistent());
+        let is_volatile = self.state.supports(Feature::VolatileReplicas)
+            && self.capabilities.mode == ReplicationMode::Async
+            && !is_persistent;
         let was_primary = self.stored.claim.is_some_and(|claim| claim.node == node);
         is_volatile && !was_primary && self.copy(node).id.is_some() && !self.is_replaced(node, self.content(node))
     }
@@ -362,7 +356,7 @@ impl<'s> Group<'s> {
         let package = &self.entry.definition.name;
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
-            if self.manages_files && self.lacks_nodes() && self.is_new() {
+            if self.capabilities.manages_files && self.lacks_nodes() && self.is_new() {
                 return Some(format!(
                     "no member has data; restore the database from a backup, or create an empty database with \
                      `{seed}`"
@@ -378,7 +372,8 @@ impl<'s> Group<'s> {
                 ));
             }
             let has_data = |node| matches!(self.content(node), Content::Data { .. } | Content::Damaged);
-            let is_undecidable = !self.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
+            let is_undecidable =
+                !self.capabilities.manages_files || self.listed().any(|node| has_data(node) || !self.is_up(node));
             return is_undecidable.then(|| format!("choose the node whose data to keep with `{seed}`"));
         }
         if let Some(why) = self.conflict() {

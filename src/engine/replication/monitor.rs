@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::completeness::Acknowledgements;
+use super::redis::completeness::Acknowledgements;
 use super::{
     Binding, Change, Claim, Content, CopyId, CopyReport, Group, Observation, Password, Positions, Role, SyncState,
     UNKNOWN_POSITION,
@@ -74,7 +74,7 @@ impl Monitor {
                 self.progress.clear();
                 self.acknowledgements = Acknowledgements::default();
                 let seed = || {
-                    let is_new = group.manages_files && !group.is_seeded() && group.is_new();
+                    let is_new = group.capabilities.manages_files && !group.is_seeded() && group.is_new();
                     let is_due = is_new
                         && !group.lacks_nodes()
                         && group.listed().find(|node| !group.is_follower(*node)) == Some(me);
@@ -88,7 +88,7 @@ impl Monitor {
         };
         let mut changes: Vec<_> = change.into_iter().chain(self.report(group, me, seen, now)).collect();
         // A restarting primary relies on the report of each copy that has joined.
-        changes.sort_by_key(|change| !group.can_rebuild && matches!(change, Change::Join { .. }));
+        changes.sort_by_key(|change| !group.capabilities.can_rebuild && matches!(change, Change::Join { .. }));
         let revision = group.stored.revision;
         changes
             .into_iter()
@@ -146,10 +146,10 @@ impl Monitor {
                 return Some(change);
             }
         }
-        if group.redis().is_some() {
+        if group.capabilities.promotes_by_position {
             return self.report_progress(group, &others, positions, now);
         }
-        if group.mode == ReplicationMode::Async {
+        if group.capabilities.mode == ReplicationMode::Async {
             return None;
         }
         let passed = seen.past_barrier();
@@ -179,11 +179,11 @@ impl Monitor {
         if group.state.is_departing(node) {
             return Some("its node is shutting down".to_owned());
         }
-        // A claim keeps a Redis copy that was being stopped at the time.
-        if group.redis().is_some() && !group.runs_copy(node) {
+        // A claim keeps such a copy that was being stopped at the time.
+        if group.capabilities.promotes_by_position && !group.runs_copy(node) {
             return Some("it is stopped".to_owned());
         }
-        if group.mode != ReplicationMode::Sync || group.state.is_isolated(me) {
+        if group.capabilities.mode != ReplicationMode::Sync || group.state.is_isolated(me) {
             return None;
         }
         let id = group.copy(node).id?;
@@ -220,7 +220,7 @@ impl Monitor {
             replayed.insert(*node, progress.replayed?);
         }
         // Replayed positions are ends of records. A flushed one can be within a record that is never completed.
-        let floor = match group.mode {
+        let floor = match group.capabilities.mode {
             ReplicationMode::Sync => {
                 replayed.values().copied().min().unwrap_or(positions.recoverable).min(positions.current)
             }
@@ -285,13 +285,13 @@ impl Monitor {
     fn report(&mut self, group: Group<'_>, me: NodeId, seen: &Observation, now: VoterTime) -> Option<Change> {
         // A new controller knows nothing yet, and the previous report is more useful.
         // A script reports at once, because other copies act on its having stopped.
-        if group.can_rebuild && seen.content == Content::Unknown && seen.problem.is_none() {
+        if group.capabilities.can_rebuild && seen.content == Content::Unknown && seen.problem.is_none() {
             return None;
         }
         let stored = group.stored.reports.get(&me);
         let report = CopyReport {
             role: seen.role,
-            content: if seen.content == Content::Unknown && !group.can_rebuild {
+            content: if seen.content == Content::Unknown && !group.capabilities.can_rebuild {
                 group.content(me)
             } else {
                 seen.content
@@ -315,7 +315,7 @@ impl Monitor {
 /// Takes this node's copy out of the in-sync set if it is not what the log says.
 fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
     let primary = group.primary().map(|claim| claim.node);
-    let is_needed = match group.mode {
+    let is_needed = match group.capabilities.mode {
         ReplicationMode::Sync => !group.in_sync().any(|node| node != me),
         ReplicationMode::Async => primary.is_none(),
     };
@@ -323,12 +323,14 @@ fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> 
         return None;
     }
     let why = match group.is_replaced(me, seen.content) {
-        true if group.mode == ReplicationMode::Async => "it has restarted",
+        true if group.capabilities.mode == ReplicationMode::Async => "it has restarted",
         true => "its data was wiped, replaced or outdated",
         false if group.has_outside_writes(me) => "it has commits that were made outside pkgctl",
         false if is_reverted(group, seen) => "its data was reverted to an older state",
         // With `min_copies`, the primary would wait for this copy for ever.
-        false if group.manages_files && seen.needs_rebuild && primary.is_some() => "it cannot follow the primary",
+        false if group.capabilities.manages_files && seen.needs_rebuild && primary.is_some() => {
+            "it cannot follow the primary"
+        }
         false => return None,
     };
     Some(Change::Drop { node: me, is_unfit: true, why: why.to_owned() })
@@ -345,7 +347,9 @@ fn is_reverted(group: Group<'_>, seen: &Observation) -> bool {
 
 /// Whether a stopped database has verified its log, and would start as a primary without a promotion.
 fn starts_directly(group: Group<'_>, seen: &Observation) -> bool {
-    group.manages_files && seen.role == Role::Stopped && seen.positions.as_ref().is_some_and(|it| it.is_replay_idle)
+    group.capabilities.manages_files
+        && seen.role == Role::Stopped
+        && seen.positions.as_ref().is_some_and(|it| it.is_replay_idle)
 }
 
 fn claim(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> {
@@ -404,14 +408,14 @@ fn missing_handover(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<
 impl Group<'_> {
     /// Whether an intact member may be dropped. Below `min_copies`, commits wait anyway, and it remains promotable.
     pub(crate) fn can_spare(self, node: NodeId) -> bool {
-        self.copy(node).state != SyncState::InSync || self.in_sync().count() > self.min_copies as usize
+        self.copy(node).state != SyncState::InSync || self.in_sync().count() > self.capabilities.min_copies as usize
     }
 
     /// Whether only an operator may have this content overwritten.
     pub(super) fn is_foreign(self, node: NodeId, content: Content) -> bool {
         let is_known = self.stored.copies.contains_key(&node);
         match content {
-            _ if !self.manages_files => false,
+            _ if !self.capabilities.manages_files => false,
             Content::Unknown | Content::Empty => false,
             Content::Damaged => !is_known,
             Content::Data { dataset, .. } => !is_known || self.stored.dataset.is_some_and(|ours| ours != dataset),

@@ -73,7 +73,7 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
     let stored = group.stored;
     let copy = group.stored.copies.get(&me);
     let promote = group.primary().filter(|claim| claim.node == me).map(|claim| claim.binding);
-    let is_sync = group.mode == ReplicationMode::Sync;
+    let is_sync = group.capabilities.mode == ReplicationMode::Sync;
     let member = |node: NodeId| {
         // The name only labels the copy, which stays in the wait set until it is dropped (R5).
         let name = state.member_or_former(node).or(group.entry.definition.nodes.first())?.clone();
@@ -81,9 +81,9 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
     };
     let wait_for = group.members().filter(|node| *node != me && is_sync && promote.is_some()).filter_map(member);
     // Scripts and OCF agents overwrite their data without a permission (R11).
-    let resyncs_itself = !group.can_rebuild;
+    let resyncs_itself = !group.capabilities.can_rebuild;
     // PostgreSQL can safely fetch the rest of the log from a former primary. Other services might copy an empty one.
-    let source = if group.manages_files {
+    let source = if group.capabilities.manages_files {
         stored.claim
     } else {
         group.primary().filter(|claim| !group.is_replaced(claim.node, group.content(claim.node)))
@@ -105,7 +105,7 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
         rebuild: copy.and_then(|copy| copy.rebuild),
         promote,
         wait_for: wait_for.collect(),
-        min_copies: group.min_copies,
+        min_copies: group.capabilities.min_copies,
         is_followed: resyncs_itself && (source.is_some_and(|claim| claim.node == me) || group.forbids_start(me)),
     })
 }
@@ -113,7 +113,7 @@ pub fn orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders
 /// The orders as they are sent. A script or OCF agent gets only the peers whose next report its start should await.
 pub(crate) fn controller_orders(state: &State, package: &PackageName, me: NodeId) -> Option<Orders> {
     let group = Group::of(state, state.packages.get(package)?)?;
-    let peers = group.listed().filter(|node| group.can_rebuild || group.delays_start(*node, me));
+    let peers = group.listed().filter(|node| group.capabilities.can_rebuild || group.delays_start(*node, me));
     let peers = peers.filter_map(|node| Some(state.nodes.get(&node)?.address.ip())).collect();
     Some(Orders { peers, ..orders(state, package, me)? })
 }
@@ -143,7 +143,7 @@ impl Group<'_> {
     /// Whether a start on `me` endangers a copy that can take over. The wait needs no limit, because the takeover ends it.
     fn forbids_start(self, me: NodeId) -> bool {
         // An OCF agent's `demote` need not detach a replica, so the successor is safe only once it has been promoted.
-        let needs_successor = self.mode == ReplicationMode::Async
+        let needs_successor = self.capabilities.mode == ReplicationMode::Async
             && self.stored.claim.is_some_and(|claim| claim.node == me)
             && (self.obstacle(me).is_some() || self.restart_causes_refusal(me));
         let is_promoting =

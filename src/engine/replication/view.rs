@@ -161,9 +161,11 @@ impl Group<'_> {
         let content = self.content(id);
         let report = if self.runs_copy(id) { self.stored.reports.get(&id) } else { None };
         let is_being_replaced = copy.rebuild.is_some_and(|rebuild| rebuild.replace);
-        let status = match (copy.state, self.mode) {
+        let status = match (copy.state, self.capabilities.mode) {
             // DRBD has no usable data during a resynchronization.
-            _ if content == Content::Empty && (self.manages_files || !self.stored.copies.contains_key(&id)) => {
+            _ if content == Content::Empty
+                && (self.capabilities.manages_files || !self.stored.copies.contains_key(&id)) =>
+            {
                 ReplicaStatus::Empty
             }
             _ if self.was_stale(id) || self.has_outside_writes(id) => ReplicaStatus::Stale,
@@ -208,7 +210,7 @@ impl Group<'_> {
             stuck,
             follower: self.is_follower(id),
             pending_reload: role != Role::Stopped
-                && self.database().is_some_and(|it| it.configuration.checksum() != loaded),
+                && self.service.configuration_checksum().is_some_and(|wanted| wanted != loaded),
             pending_restart: details.map_or_default(|details| details.pending_restart.clone()),
             lost_slots: self.lost_slots(id),
             warnings,

@@ -91,9 +91,9 @@ impl<'s> Group<'s> {
         format!("{general}, or copy the primary's files on {} with `{}`", self.state.name_of(node), files.command)
     }
 
-    /// The warnings that `status --check` shows too. Those of Redis mean that clients may be refused now.
+    /// The warnings that `status --check` shows too.
     pub(crate) fn urgent_warnings(self, node: NodeId) -> Vec<Warning> {
-        if self.redis().is_some() && self.runs_copy(node) {
+        if self.capabilities.has_urgent_warnings && self.runs_copy(node) {
             return self.warnings(node);
         }
         Vec::from_iter(self.broken_link(node))
@@ -101,7 +101,7 @@ impl<'s> Group<'s> {
 
     /// Explains a database's copy that reports no details.
     fn outdated_controller(self) -> Option<Warning> {
-        if !self.manages_files || !self.state.supports(Feature::ReplicaDetails) {
+        if !self.capabilities.manages_files || !self.state.supports(Feature::ReplicaDetails) {
             return None;
         }
         let what = "the copy was started by pkgctl 0.3.0, and lacks the checks and settings of this release";
@@ -119,7 +119,7 @@ impl<'s> Group<'s> {
 
     /// Set if a copy that resynchronizes itself could be promoted, but has stopped following the running primary.
     pub(crate) fn broken_link(self, node: NodeId) -> Option<Warning> {
-        if self.can_rebuild {
+        if self.capabilities.can_rebuild {
             return None;
         }
         let primary = self.primary()?.node;
@@ -147,9 +147,8 @@ impl<'s> Group<'s> {
     /// Why a switchover to this copy would make matters worse.
     pub(crate) fn disadvantage(self, node: NodeId) -> Option<String> {
         let primary = self.primary()?.node;
-        if self.redis().is_some() && self.details(primary).is_some_and(|details| details.is_stuck) {
-            let primary = self.state.name_of(primary);
-            return Some(format!("Redis on {primary} accepts no commands, so its writes cannot be handed over"));
+        if let Some(why) = self.handover_obstacle(primary) {
+            return Some(why);
         }
         match self.shortfalls(node).iter().find(|shortfall| !self.has_shortfall(primary, shortfall)) {
             Some(shortfall) => Some(shortfall.warning(true).what),

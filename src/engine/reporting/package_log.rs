@@ -35,7 +35,7 @@ impl State {
 
 fn units(definition: &Package) -> impl Iterator<Item = &str> {
     let services = definition.resources.iter().filter(|resource| resource.kind.container().is_none());
-    services.filter_map(|resource| resource.kind.hold().unit())
+    services.filter_map(|resource| resource.hold().unit())
 }
 
 /// Formats a time for a log line. Lines are merged and cut by comparing this text.

@@ -43,7 +43,7 @@ pub(super) async fn in_systemd(
             format!("{copy} is running outside pkgctl's control: run `systemctl disable --now {units}` there");
         return Ok(vec![hazard(listed, HazardClass::Duplicate, message)]);
     }
-    let (class, messages) = match listed.resource.kind.hold().unit() {
+    let (class, messages) = match listed.resource.hold().unit() {
         Some(_) => {
             let must_follow_owner = listed.resource.on.is_owner() && !listed.resource.is_unfenced();
             (HazardClass::Warning, services.drift(&unit, must_follow_owner).await?)
@@ -108,7 +108,7 @@ pub(super) async fn in_place_of_replica(resource: &Resource) -> Option<Finding> 
 
 /// The units that would run a resource's server with the same configuration file.
 fn stock_units(resource: &Resource) -> &'static [&'static str] {
-    let (Hold::Verbs(verbs) | Hold::Replica(Replicated::Agent(verbs))) = resource.kind.hold() else { return &[] };
+    let (Hold::Verbs(verbs) | Hold::Replica(Replicated::Agent(verbs))) = resource.hold() else { return &[] };
     let environment = verbs.environment(resource.name.as_str(), Verb::Start, Millis(0));
     let get = |name: &str| environment.get(name).map(String::as_str);
     let found = STOCK_UNITS.iter().find(|(agent, parameter, files, _)| {
@@ -120,7 +120,7 @@ fn stock_units(resource: &Resource) -> &'static [&'static str] {
 
 /// Searches a standby for processes that resemble those of the resource.
 pub(super) fn in_table(table: &Table, instances: &Instances, listed: &Listed) -> Option<(PackageName, Hazard)> {
-    let hold = listed.resource.kind.hold();
+    let hold = listed.resource.hold();
     let defined = if let Hold::Program(program) = hold { fingerprint(&program.command) } else { None };
     let similar = listed.fingerprints.iter().copied().chain(defined).flat_map(|command| table.running(command));
     // A process with package variables belongs to the resource that they name. Any script may sleep.

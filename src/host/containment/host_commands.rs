@@ -20,7 +20,7 @@ pub(super) async fn refusal(package: &Package, resource: &Resource) -> Option<Fi
         wrong: true,
         prevents_start: false,
     };
-    let mut nodes = resource.kind.hooks().into_iter().flatten().filter_map(|hook| hook.node.as_ref());
+    let mut nodes = resource.hooks().into_iter().flatten().filter_map(|hook| hook.node.as_ref());
     if let Some(node) = nodes.find(|node| !package.wishes.all_nodes && !package.nodes.contains(node)) {
         let what = format!("a hook is for {node}, which is not in 'nodes'");
         return Some(finding("hooks", what, "correct the name, or remove the hook"));

@@ -23,7 +23,7 @@ pub(super) struct Members {
 impl Members {
     /// `unit_main` is the main process of the instance's unit, if that is active.
     pub fn of(table: &Table, instance: &Instance, unit_main: Option<Pid>) -> Self {
-        let hold = instance.resource.kind.hold();
+        let hold = instance.resource.hold();
         let main = instance.leash.map(Pid::from_raw);
         let leash = main.and_then(|main| table.leash(main));
         let is_leash_open = leash.is_some();
@@ -55,7 +55,7 @@ impl Members {
             Launch::parse(program, &procfs::arguments(*pid))
         };
         // A timer has no processes between two runs, and the commands of its job are no sign of a copy on a standby.
-        let is_timer = instance.resource.kind.hold().timer().is_some();
+        let is_timer = instance.resource.hold().timer().is_some();
         Observation {
             is_leash_open: self.is_leash_open,
             has_processes: self.is_up.then_some(is_timer || !self.contained.is_empty()),
@@ -72,7 +72,7 @@ impl Members {
             return BTreeSet::new();
         }
         let roots = table.roots(&self.contained);
-        let Hold::Program(program) = instance.resource.kind.hold() else {
+        let Hold::Program(program) = instance.resource.hold() else {
             return roots.filter_map(|(pid, _)| fingerprint(&procfs::arguments(pid))).collect();
         };
         // An interpreter, an `exec` or a new process title changes the command line. Standbys ignore `sleep`.

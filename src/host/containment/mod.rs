@@ -104,7 +104,7 @@ impl HostInspector {
         let reads_all_listeners = !instances.is_empty() && self.are_listeners_due(now_us);
         let mut asked = Vec::new();
         for instance in instances {
-            let main = match instance.resource.kind.hold().unit() {
+            let main = match instance.resource.hold().unit() {
                 Some(unit) => query_systemd(self.services.main_process(unit)).await.flatten(),
                 None => None,
             };
@@ -243,7 +243,7 @@ impl Inspector for HostInspector {
                     .map_err(|error| error.to_string())?;
             }
             let units = instance.evidence.units.iter().map(String::as_str);
-            for unit in instance.resource.kind.hold().unit().into_iter().chain(units) {
+            for unit in instance.resource.hold().unit().into_iter().chain(units) {
                 tracing::info!(package = %instance.place.package,
                     "stopping {unit}, which would keep running if this node lost its lease");
                 self.services.stop(unit, within).await.map_err(|why| format!("{unit}: {why}"))?;

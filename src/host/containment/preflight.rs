@@ -15,13 +15,13 @@ use crate::resource::launch::{Launch, daemon_problem};
 /// The escapes, and the timeouts that the package's units advise.
 pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Examination {
     let deadline = boot_now() + within;
-    let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.kind.hold().unit()).collect();
+    let units: Vec<&str> = package.resources.iter().filter_map(|resource| resource.hold().unit()).collect();
     let mut all = Examination::default();
     for resource in &package.resources {
         all.findings.extend(host_commands::refusal(package, resource).await);
         let stock_unit = timeout(deadline.since(boot_now()), copies::in_place_of_replica(resource)).await;
         all.findings.extend(stock_unit.ok().flatten());
-        let hold = resource.kind.hold();
+        let hold = resource.hold();
         if let Hold::Program(program) = hold {
             let escape = Launch::daemon_client(&program.command).as_deref().map(daemon_problem);
             all.findings.extend(refusal(resource, "command", escape));

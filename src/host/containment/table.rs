@@ -121,7 +121,7 @@ impl Table {
 
     /// The processes outside any leash that inherited a resource's environment, as `at` jobs do.
     pub fn marked(&self, package: &PackageName, node: &NodeName, resource: &Resource) -> Vec<Pid> {
-        let named = self.variables.get(resource.kind.hold().unit().unwrap_or(package.as_str()));
+        let named = self.variables.get(resource.hold().unit().unwrap_or(package.as_str()));
         let found = named.into_iter().flatten().filter(|(_, variables)| is_marked(variables, package, node, resource));
         found.map(|(pid, _)| *pid).collect()
     }
@@ -130,7 +130,7 @@ impl Table {
 /// Whether these `PKG_*` variables are those of the resource.
 pub(super) fn is_marked(variables: &[String], package: &PackageName, node: &NodeName, resource: &Resource) -> bool {
     let has = |name: &str, value: &str| variables.iter().any(|entry| entry.split_once('=') == Some((name, value)));
-    match resource.kind.hold().unit() {
+    match resource.hold().unit() {
         Some(unit) => has("PKG_UNIT", unit),
         None => {
             has("PKG_NAME", package.as_str())

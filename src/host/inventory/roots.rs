@@ -65,11 +65,11 @@ pub(crate) fn named_by(package: &Package) -> BTreeSet<Source> {
             Thing::Secret(_) => {}
         }
     }
-    let values = package.resources.iter().flat_map(|one| one.kind.spec().passed_on());
+    let values = package.resources.iter().flat_map(|one| one.passed_on());
     let values = values.map(|value| value.split_once('=').map_or(value, |(_, value)| value));
     sources.extend(values.filter(|value| value.starts_with("/etc/")).map(|path| Source::File(path.to_owned())));
     for resource in &package.resources {
-        if let Hold::Program(program) = resource.kind.hold() {
+        if let Hold::Program(program) = resource.hold() {
             sources.extend(script_of(&program.command).map(|path| Source::File(path.clone())));
         }
     }
@@ -77,7 +77,7 @@ pub(crate) fn named_by(package: &Package) -> BTreeSet<Source> {
 }
 
 pub(super) fn listed_by(package: &Package) -> Vec<Source> {
-    let paths = package.resources.iter().flat_map(|resource| resource.kind.compared_files());
+    let paths = package.resources.iter().flat_map(|resource| &resource.options.compare_files);
     paths.map(|path| Source::Listed(path.clone())).collect()
 }
 

@@ -11,7 +11,6 @@ use nix::sys::stat::Mode;
 
 use super::*;
 use crate::engine::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES};
-use crate::host::units::bond::DROP_IN;
 
 const PATIENCE: Duration = Duration::from_secs(200);
 

@@ -16,7 +16,6 @@ use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
 use crate::engine::replication::{Adoption, CopyId};
-use crate::package::kind::Replicated;
 use crate::package::{Finding, Package};
 use crate::resource::replica::{
     ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, CopyQuestion, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR,
@@ -31,12 +30,8 @@ static RUNNING: Mutex<BTreeMap<String, Inspection>> = Mutex::new(BTreeMap::new()
 
 pub(crate) async fn findings(package: &Package, nodes: Vec<IpAddr>) -> Vec<Finding> {
     let Some((resource, service)) = package.replicated() else { return Vec::new() };
-    let product = match service {
-        Replicated::Postgresql(_) => "PostgreSQL",
-        Replicated::Redis(_) => "Redis",
-        Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => return Vec::new(),
-    };
-    let addresses = package.resources.iter().filter_map(|resource| resource.kind.hold().address());
+    let Some(product) = service.capabilities().inspected_product else { return Vec::new() };
+    let addresses = package.resources.iter().filter_map(|resource| resource.hold().address());
     let subnets = addresses.filter_map(|ip| IpNet::new(ip.address, ip.prefix).ok());
     let intended = IntendedNetworks { nodes, package: subnets.collect() };
     let inspection = join_or_start(json!(package).to_string(), intended);

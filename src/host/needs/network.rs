@@ -23,7 +23,7 @@ pub(super) async fn warnings(package: &Package) -> Vec<Finding> {
 
 async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) -> Vec<Finding> {
     let is_on_own_mount = |path: &Path| {
-        package.resources.iter().any(|one| matches!(one.kind.hold(), Hold::Mount(own) if path.starts_with(&own.mount)))
+        package.resources.iter().any(|one| matches!(one.hold(), Hold::Mount(own) if path.starts_with(&own.mount)))
     };
     let owned = package.resources.iter().filter(|resource| resource.on == On::Owner);
     let (keys, written): (Vec<_>, Vec<_>) =
@@ -48,7 +48,7 @@ async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) ->
 /// The absolute paths in a resource's settings, each with its key.
 fn paths(resource: &Resource) -> Vec<(&'static str, PathBuf)> {
     let mut found = Vec::new();
-    for (key, value) in resource.kind.spec().values() {
+    for (key, value) in resource.values() {
         let values: Vec<&Value> = match (key, &value) {
             // The executable is only read.
             ("command", Value::Array(words)) => words.iter().skip(1).collect(),

@@ -54,8 +54,8 @@ pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
         getifaddrs().into_iter().flatten().filter_map(network).any(|network| network.contains(&gateway))
     };
     let warning = |resource: &Resource| {
-        let ip = resource.kind.hold().address()?;
-        let options = resource.kind.ip_options()?;
+        let ip = resource.hold().address()?;
+        let options = &resource.options.ip;
         let own = IpNet::new(ip.address, ip.prefix).ok()?;
         let gateway =
             options.routes.iter().filter_map(|route| route.via).find(|via| !own.contains(via) && !is_local(*via))?;
@@ -68,8 +68,8 @@ pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
 
 /// Warns if the node's own default route takes precedence over the resource's.
 fn shadowed_default(resource: &Resource) -> Option<Finding> {
-    let address = resource.kind.hold().address()?.address;
-    let route = resource.kind.ip_options()?.routes.iter().find(|route| route.to.prefix_len() == 0)?;
+    let address = resource.hold().address()?.address;
+    let route = resource.options.ip.routes.iter().find(|route| route.to.prefix_len() == 0)?;
     // Connecting a UDP socket only looks up the route. These addresses are reserved for benchmarks.
     let socket = UdpSocket::bind((route.to.addr(), 0)).ok()?;
     socket.connect(if address.is_ipv4() { "198.19.255.254:9" } else { "[2001:2::1]:9" }).ok()?;
@@ -80,7 +80,7 @@ fn shadowed_default(resource: &Resource) -> Option<Finding> {
 
 /// Warns if a health port alone selects among services that run on every node.
 pub(super) fn warning(package: &Package) -> Option<Finding> {
-    let is_only_steered = package.on(On::Owner).all(|resource| resource.kind.spec().steering().is_some());
+    let is_only_steered = package.on(On::Owner).all(|resource| resource.steering().is_some());
     let port = package.on(On::Owner).find(|resource| resource.is_advertisement())?;
     (is_only_steered && package.on(On::EveryNode).next().is_some()).then(|| {
         Finding::warning(

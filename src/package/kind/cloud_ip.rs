@@ -26,6 +26,7 @@ pub(super) static SCHEMA: Schema = Schema {
         program::ENVIRONMENT,
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named: |_| Named::default(),
 };

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::UNFENCED;
 use super::options::COMPARE_FILES;
-use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, read_restarts, restart_values};
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Kind, MASK, Named, Schema, Spec, SystemdResource, program};
@@ -39,6 +39,7 @@ pub(super) static SCHEMA: Schema = Schema {
         COMPARE_FILES,
     ],
     has_processes: true,
+    is_replicated: false,
     asks_itself: true,
     named: |_| Named::default(),
 };
@@ -94,28 +95,17 @@ impl ContainerResource {
 impl Kind {
     /// The settings of a container.
     pub(crate) fn container(&self) -> Option<&ContainerResource> {
-        match self.without_options() {
-            Self::Container(container) => Some(container),
-            Self::Unfenced(inner) => inner.0.container(),
-            Self::Verified(it) => it.inner.container(),
-            _ => None,
-        }
+        if let Self::Container(container) = self { Some(container) } else { None }
     }
 
     /// Names the unit of a container. Other resources are unchanged.
     pub(in crate::package) fn name_unit(&mut self, package: &PackageName, resource: &ResourceName) {
-        match self.without_options_mut() {
-            Self::Container(container) => {
-                let mut name = format!("{package}.{resource}");
-                if name.len() > NAME_MAX_BYTES {
-                    name = format!("{name:.41}-{:08x}", crc32fast::hash(name.as_bytes()));
-                }
-                container.service.unit = format!("{UNIT_PREFIX}{name}.service");
-            }
-            Self::Unfenced(inner) => inner.0.name_unit(package, resource),
-            Self::Verified(it) => it.inner.name_unit(package, resource),
-            _ => {}
+        let Self::Container(container) = self else { return };
+        let mut name = format!("{package}.{resource}");
+        if name.len() > NAME_MAX_BYTES {
+            name = format!("{name:.41}-{:08x}", crc32fast::hash(name.as_bytes()));
         }
+        container.service.unit = format!("{UNIT_PREFIX}{name}.service");
     }
 }
 
@@ -228,7 +218,7 @@ mod tests {
         let resource = "[[resource]]\nkind = \"container\"\nimage = \"shop\"\n";
         let package =
             parse("p", &format!("name = \"{}\"\nnodes = [\"n1\"]\n{resource}{resource}", "p".repeat(63))).unwrap();
-        let [first, second] = [0, 1].map(|at| package.resources[at].kind.hold().unit().unwrap());
+        let [first, second] = [0, 1].map(|at| package.resources[at].hold().unit().unwrap());
         assert_ne!(first, second);
         assert!(first.len() <= super::super::systemd::NAME_MAX_BYTES, "{first}");
     }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::schema::given;
+use super::{Capabilities, ReplicationMode};
 use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -20,6 +21,7 @@ pub static SCHEMA: Schema = Schema {
         Field::new("device", "`/dev/drbdN`", "`\"/dev/drbd0\"`", "that resource's block device"),
     ],
     has_processes: false,
+    is_replicated: true,
     asks_itself: true,
     named: |keys| {
         let default = || given(keys, "resource").map(|(span, _)| (span, DEVICE_DEFAULT));
@@ -45,6 +47,30 @@ pub struct DrbdResource {
 impl DrbdResource {
     pub(crate) fn device(&self) -> String {
         format!("{DEVICE_PREFIX}{}", self.minor)
+    }
+}
+
+impl DrbdResource {
+    pub(super) fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
+            mode: ReplicationMode::Sync,
+            min_copies: 1,
+            followers: &[],
+            restarts: (0, super::program::RESTART_WINDOW_DEFAULT),
+            manages_files: false,
+            can_rebuild: true,
+            is_persistent: true,
+            promotes_by_position: false,
+            resumes_after_halt: true,
+            takes_guidance: false,
+            reports_details: false,
+            has_urgent_warnings: false,
+            verifies_reload: true,
+            has_lineage: false,
+            inspected_product: None,
+            seed_obstacle: None,
+            restart_obstacle: None,
+        }
     }
 }
 

@@ -50,6 +50,7 @@ pub static SCHEMA: Schema = Schema {
         FORCE_UNMOUNT,
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named,
 };
@@ -151,19 +152,16 @@ impl Spec for FilesystemResource {
 impl Kind {
     /// The UUID of a filesystem that is named by it and does not set `unfenced`.
     pub(in crate::package) fn fenced_uuid(&self) -> Option<&str> {
-        match self.without_options() {
+        match self {
             Self::Filesystem(it) if !it.unfenced => it.device.strip_prefix(uuid::DIRECTORY),
-            Self::ForceUnmount(it) => it.0.fenced_uuid(),
             _ => None,
         }
     }
 
     /// Replaces a filesystem's device by the one that was found for its UUID.
     pub(crate) fn set_device(&mut self, device: String) {
-        match self.without_options_mut() {
-            Self::Filesystem(filesystem) => filesystem.device = device,
-            Self::ForceUnmount(it) => it.0.set_device(device),
-            _ => {}
+        if let Self::Filesystem(filesystem) = self {
+            filesystem.device = device;
         }
     }
 }

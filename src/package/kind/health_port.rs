@@ -14,6 +14,7 @@ pub(super) static SCHEMA: Schema = Schema {
     timeout: Millis::from_secs(10),
     fields: &[Field::new("port", "1 to 65535", "required", "TCP port on all IPv4 and IPv6 addresses of the owner")],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named: |_| Named::default(),
 };

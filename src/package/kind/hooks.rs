@@ -1,18 +1,17 @@
 //! The key `hooks` of kind `script`: commands that each node runs on the host when its role in the package changes.
 //!
-//! To the keeper, the resource is an idle program on the owner. The agent runs the commands; see `agent::hooks`.
+//! To the keeper, the resource is an idle program on the owner. The agent runs the commands; see `agent::operations::hooks`.
 
 use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
 use super::options::HARMLESS;
-use super::verbs::restart_values;
-use super::{Field, Guarantee, Hold, Kind, ProgramResource, ScriptResource, Spec, mask_arguments, program};
+use super::{Field, ProgramResource, ScriptResource, program};
 use crate::package::file::keys::name;
 use crate::package::file::suggest::choice;
 use crate::package::file::{At, Diagnostics, Keys};
-use crate::package::{NodeName, Thing};
+use crate::package::{NodeName, Resource, Thing};
 
 pub(super) const HOOKS: Field = Field::new(
     "hooks",
@@ -85,28 +84,13 @@ impl Hook {
     }
 }
 
-/// The settings of a script resource with `hooks`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Hooked {
-    /// Its path is empty.
-    pub(super) script: ScriptResource,
-    pub(super) hooks: Vec<Hook>,
-    anchor: ProgramResource,
+/// The idle program that stands for the hooks on the owner.
+pub(super) fn anchor(script: &ScriptResource) -> ProgramResource {
+    let ScriptResource { restarts, restart_window, .. } = *script;
+    ProgramResource { restarts, restart_window, ..ProgramResource::internal(["anchor"]) }
 }
 
-impl Kind {
-    pub(super) fn with_hooks(self, hooks: Vec<Hook>) -> Self {
-        match self {
-            Self::Script(script) if !hooks.is_empty() => {
-                let ScriptResource { restarts, restart_window, .. } = script;
-                let anchor = ProgramResource { restarts, restart_window, ..ProgramResource::internal(["anchor"]) };
-                Self::Hooked(Hooked { script, hooks, anchor })
-            }
-            other => other,
-        }
-    }
-
+impl Resource {
     /// The programs and users that the hooks need on all of these nodes.
     pub(crate) fn hook_needs(&self, nodes: &[NodeName]) -> Vec<(&'static str, Thing)> {
         let hooks = self.hooks().unwrap_or_default();
@@ -120,37 +104,9 @@ impl Kind {
         needs
     }
 
+    /// `None` for a resource that does not consist of hooks.
     pub(crate) fn hooks(&self) -> Option<&[Hook]> {
-        match self.without_options() {
-            Self::Hooked(hooked) => Some(&hooked.hooks),
-            Self::Unfenced(unfenced) => unfenced.0.hooks(),
-            Self::Verified(verified) => verified.inner.hooks(),
-            _ => None,
-        }
-    }
-}
-
-impl Spec for Hooked {
-    fn values(&self) -> Vec<(&'static str, Value)> {
-        let mut values = vec![(HOOKS.key, Value::Array(self.hooks.iter().map(Hook::value).collect()))];
-        values.extend(restart_values(self.script.restarts, self.script.restart_window));
-        values
-    }
-
-    fn hold(&self) -> Hold<'_> {
-        Hold::Program(&self.anchor)
-    }
-
-    fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        Guarantee::Nothing
-    }
-
-    fn mask(&mut self) {
-        self.hooks.iter_mut().for_each(|hook| mask_arguments(&mut hook.command));
-    }
-
-    fn passed_on(&self) -> Vec<&str> {
-        self.hooks.iter().flat_map(|hook| &hook.command).map(String::as_str).collect()
+        (!self.options.hooks.is_empty()).then_some(&self.options.hooks)
     }
 }
 
@@ -228,12 +184,12 @@ mod tests {
     #[test]
     fn a_hook_runs_on_its_node_when_one_of_its_roles_begins() {
         let Package { nodes, resources, .. } = parse("p", FILE).unwrap();
-        let hook = &resources[0].kind.hooks().unwrap()[0];
+        let hook = &resources[0].hooks().unwrap()[0];
         assert!(hook.is_due(&nodes[0], Some(NodeRole::Owner), NodeRole::Unhealthy));
         assert!(!hook.is_due(&nodes[0], Some(NodeRole::Unhealthy), NodeRole::Standby));
         assert!(!hook.is_due(&nodes[0], None, NodeRole::Owner));
         assert!(!hook.is_due(&nodes[1], None, NodeRole::Standby));
-        assert_eq!([&nodes[..1], &nodes[..]].map(|nodes| resources[0].kind.hook_needs(nodes).len()), [2, 0]);
+        assert_eq!([&nodes[..1], &nodes[..]].map(|nodes| resources[0].hook_needs(nodes).len()), [2, 0]);
     }
 
     #[test]

@@ -54,6 +54,7 @@ pub static SCHEMA: Schema = Schema {
         .live(),
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named,
 };

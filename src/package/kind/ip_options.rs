@@ -1,6 +1,4 @@
 //! The keys `announce`, `label`, `routes` and `tickle` of kind `ip`.
-//!
-//! They wrap [`IpResource`], because a new field in that public struct would break the programs that construct it.
 
 use std::net::IpAddr;
 
@@ -9,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
+use super::Options;
 use super::ip::DEVICE_MAX_BYTES;
-use super::{Guarantee, Hold, IpResource, Kind, ProgramResource, Spec, Steering};
+use super::{Kind, ProgramResource};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Thing};
+use crate::package::{Resource, ResourceName};
 
 const ROUTES: &str = "routes = [{ to = \"10.20.0.0/16\", via = \"10.0.0.1\" }]";
 const ROUTES_MAX: usize = 64;
@@ -47,7 +46,7 @@ pub struct IpRoute {
     pub(crate) via: Option<IpAddr>,
 }
 
-/// The optional settings of an address. Defaults are not serialized, so that earlier releases can read the resource.
+/// The optional settings of an address. Defaults are not serialized, so that the previous release can read the resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpOptions {
@@ -71,79 +70,10 @@ impl IpOptions {
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
-}
 
-/// An address with options.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IpWithOptions {
-    pub(super) ip: IpResource,
-    pub(super) options: IpOptions,
-    /// Set in the second resource that a supervisor runs for `announce = "route"`. That resource is never stored.
-    route_holder: Option<Box<ProgramResource>>,
-}
-
-impl Kind {
-    pub(crate) fn with_ip_options(self, mut options: IpOptions) -> Self {
-        options.source_destinations.clear();
-        match self {
-            Self::Ip(ip) if !options.is_default() => {
-                Self::IpWithOptions(IpWithOptions { ip, options, route_holder: None })
-            }
-            other => other,
-        }
-    }
-
-    /// Stores the package key `ping` in an address.
-    pub(in crate::package) fn with_ping(self, ping: Vec<IpAddr>) -> Self {
-        match self {
-            Self::WithOptions(it) => it.inner.with_ping(ping).with_options(it.options),
-            Self::IpWithOptions(it) => Self::Ip(it.ip).with_ip_options(IpOptions { ping, ..it.options }),
-            other => other.with_ip_options(IpOptions { ping, ..IpOptions::default() }),
-        }
-    }
-
-    /// The options of an address, unless all have their defaults.
-    pub(crate) fn ip_options(&self) -> Option<&IpOptions> {
-        if let Self::IpWithOptions(it) = self.without_options() { Some(&it.options) } else { None }
-    }
-
-    /// All options of an address that the keeper needs, unless all have their defaults.
-    pub(crate) fn keeper_ip_options(&self) -> Option<IpOptions> {
-        let stored = self.ip_options().cloned().unwrap_or_default();
-        Some(IpOptions { source_destinations: self.source_for().to_vec(), ..stored }).filter(|it| !it.is_default())
-    }
-
-    /// Whether it is an address with `announce = "route"`.
-    pub(crate) fn announces_route(&self) -> bool {
-        self.ip_options().is_some_and(|options| options.announce == Announce::Route)
-    }
-
-    /// Whether it is an address with `tickle = false`.
-    pub(crate) fn disables_tickles(&self) -> bool {
-        self.ip_options().is_some_and(|options| options.no_tickle)
-    }
-
-    /// The program that holds the route of an address with `announce = "route"`.
-    pub(crate) fn route_holder(&self) -> Option<Self> {
-        let Self::IpWithOptions(it) = self.without_options() else { return None };
-        self.announces_route().then(|| {
-            let program = ProgramResource::internal(["leased-route", &it.ip.address.to_string()]);
-            Self::IpWithOptions(IpWithOptions { route_holder: Some(Box::new(program)), ..it.clone() })
-        })
-    }
-
-    /// Passes the metric to a route holder. Other resources are unchanged.
-    pub(crate) fn set_route_metric(&mut self, metric: u32) {
-        if let Self::IpWithOptions(IpWithOptions { route_holder: Some(program), .. }) = self {
-            program.command.push(metric.to_string());
-        }
-    }
-}
-
-impl Spec for IpWithOptions {
-    fn values(&self) -> Vec<(&'static str, Value)> {
-        let IpOptions { announce, label, routes, ping: _, no_tickle, source_destinations: _ } = &self.options;
-        let mut values = self.ip.values();
+    pub(super) fn values(&self) -> Vec<(&'static str, Value)> {
+        let Self { announce, label, routes, ping: _, no_tickle, source_destinations: _ } = self;
+        let mut values = Vec::new();
         let word = Announce::ALL.into_iter().find(|(one, _)| one == announce && !one.is_arp());
         values.extend(word.map(|(_, word)| ("announce", word.into())));
         values.extend(label.iter().map(|label| ("label", label.as_str().into())));
@@ -155,26 +85,44 @@ impl Spec for IpWithOptions {
         values.extend(no_tickle.then(|| ("tickle", false.into())));
         values
     }
+}
 
-    fn hold(&self) -> Hold<'_> {
-        self.route_holder.as_deref().map_or(Hold::Address(&self.ip), Hold::Program)
+impl Resource {
+    /// All options of an address that the keeper needs, unless all have their defaults.
+    pub(crate) fn keeper_ip_options(&self) -> Option<IpOptions> {
+        let options = IpOptions { source_destinations: self.options.source_for.clone(), ..self.options.ip.clone() };
+        (!options.is_default()).then_some(options)
     }
 
-    fn claims(&self) -> Vec<Claim> {
-        self.ip.claims().into_iter().chain(self.options.routes.iter().map(|route| Claim::Route(route.to))).collect()
+    /// Whether it is an address with `announce = "route"`.
+    pub(crate) fn announces_route(&self) -> bool {
+        self.options.ip.announce == Announce::Route
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        let tun = (self.options.announce == Announce::Route).then_some(("announce", Thing::Tun));
-        self.ip.needs().into_iter().chain(tun).collect()
+    /// The implicit resource that holds the route of an address with `announce = "route"`. It is never stored.
+    pub(crate) fn route_holder(&self) -> Option<Self> {
+        let Kind::Ip(ip) = &self.kind else { return None };
+        if !self.announces_route() {
+            return None;
+        }
+        let name = ResourceName::new(format!("{}.route", self.name)).ok()?;
+        let program = ProgramResource::internal(["leased-route", &ip.address.to_string()]);
+        let options =
+            Options { ip: self.options.ip.clone(), internal_program: Some(Box::new(program)), ..Options::default() };
+        Some(Self { name, options, check: None, ..self.clone() })
     }
 
-    fn guarantee(&self, below: Option<Guarantee>) -> Guarantee {
-        self.ip.guarantee(below)
+    pub(super) fn is_route_holder(&self) -> bool {
+        self.announces_route() && self.options.internal_program.is_some()
     }
 
-    fn steering(&self) -> Option<Steering<'_>> {
-        self.route_holder.as_ref().map(|_| Steering::Advertisement)
+    /// Passes the metric to a route holder. Other resources are unchanged.
+    pub(crate) fn set_route_metric(&mut self, metric: u32) {
+        if self.is_route_holder()
+            && let Some(program) = &mut self.options.internal_program
+        {
+            program.command.push(metric.to_string());
+        }
     }
 }
 

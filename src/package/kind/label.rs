@@ -15,7 +15,7 @@ impl ResourceName {
 impl Resource {
     /// The unit, image, program, script or OCF agent that the resource runs. Arguments are omitted, because they can be secrets.
     pub(crate) fn subject(&self) -> Option<String> {
-        let values = self.kind.spec().values();
+        let values = self.values();
         let (_, value) = SUBJECT_KEYS.iter().find_map(|wanted| values.iter().find(|(key, _)| key == wanted))?;
         let first = value.as_array().map_or(Some(value), |words| words.first());
         first?.as_str().map(str::to_owned)

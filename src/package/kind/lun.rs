@@ -41,6 +41,7 @@ pub static SCHEMA: Schema = Schema {
         .live(),
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named: |keys| Named { lun: given(keys, "device"), ..Named::default() },
 };

@@ -5,7 +5,8 @@
 //! [`Claim`](crate::package::Claim), [`Thing`](crate::package::Thing) and [`Named`].
 //!
 //! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
-//! - `options`: the one type that takes every new resource option.
+//! - `options`: the keys that several kinds share, or that the keeper does not get. `behaviour`: a kind's, adjusted by them.
+//! - `replicated`: the drivers of replicated resources. `capabilities`: what the engine may assume about each.
 //! - `verbs`: resources that start, stop and status commands control.
 //! - `references`: the addresses, devices and paths that are cross-checked between the resources of a file.
 //!
@@ -43,15 +44,15 @@
 //!
 //! Any other mechanism touches every layer: `Hold`, then `resource::start`, `stop` and `check`, an operation in
 //! `keeper_protocol`, `keeper::core`, and the keeper code that executes it. The compiler finds most of these places.
-//! Also check which resources `engine::supervisor` restarts in place, and declare which keepers support the mechanism
-//! in `why_too_old` in `agent::runner`.
+//! Also check which resources the supervisor restarts in place, and raise `keeper_protocol::VERSION`.
 
+mod behaviour;
 mod bind_mount;
+mod capabilities;
 mod cloud_ip;
 pub(crate) mod container;
 pub(crate) mod drbd;
 pub mod filesystem;
-mod force_unmount;
 mod health_port;
 mod hold;
 mod hooks;
@@ -71,7 +72,6 @@ mod schema;
 pub mod script;
 mod spec;
 pub mod systemd;
-mod unfenced;
 mod verbs;
 mod verification;
 pub mod volume_group;
@@ -79,22 +79,21 @@ pub mod volume_group;
 use serde::{Deserialize, Serialize};
 
 pub use self::bind_mount::BindMountResource;
+pub(crate) use self::capabilities::Capabilities;
 pub use self::cloud_ip::CloudIpResource;
 pub use self::container::ContainerResource;
 pub use self::drbd::DrbdResource;
 pub use self::filesystem::FilesystemResource;
-use self::force_unmount::FORCE_UNMOUNT;
-pub use self::force_unmount::ForceUnmount;
 pub use self::health_port::HealthPortResource;
 pub use self::hold::Hold;
-pub use self::hooks::Hooked;
 pub(crate) use self::hooks::{Hook, NodeRole};
 pub use self::ip::IpResource;
-pub use self::ip_options::{Announce, IpOptions, IpRoute, IpWithOptions};
+pub use self::ip_options::{Announce, IpOptions, IpRoute};
 pub use self::lun::LunResource;
 pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
-pub use self::options::WithOptions;
+pub use self::options::Options;
+use self::options::{FORCE_UNMOUNT, UNFENCED};
 pub use self::postgresql::PostgresqlResource;
 pub(crate) use self::postgresql::{
     Configuration, DELAY_KEY, DIRECTORY_KEY, HBA_KEY, LISTEN_KEY, RESTORE_KEY, SCRAM_METHOD, TARGET_KEY, UPGRADE_GUIDE,
@@ -104,15 +103,12 @@ pub use self::program::ProgramResource;
 pub use self::redis::RedisResource;
 pub(crate) use self::redis::{PASSWORD_KEY, RUNNING_SERVER_KEY};
 pub use self::references::{Given, Named};
-pub use self::replicated::{Promotable, Replicated, ReplicationMode};
+pub use self::replicated::{Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
 pub use self::spec::{Guarantee, MASK, Spec, Steering, mask_arguments};
 pub use self::systemd::SystemdResource;
-pub use self::unfenced::Unfenced;
-use self::unfenced::{Flag, UNFENCED};
 pub use self::verbs::{Verb, Verbs};
-pub use self::verification::Verified;
 pub use self::volume_group::VolumeGroupResource;
 use crate::package::file::{Diagnostics, Keys};
 
@@ -120,61 +116,9 @@ macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident($settings:ty) in $module:ident;)*) => {
         /// A resource's kind and settings.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        #[serde(from = "Serialized", into = "Serialized")]
+        #[serde(tag = "kind", rename_all = "snake_case")]
         pub enum Kind {
             $($(#[$doc])* $kind($settings),)*
-            /// One of the kinds with processes, with `unfenced = true`.
-            Unfenced(Unfenced),
-            /// A script or OCF agent with the `replication` key.
-            Promotable(Promotable),
-            /// An address with `announce`, `label` or `routes`.
-            IpWithOptions(IpWithOptions),
-            /// One of the kinds with processes, with `validate` or `update_watch`.
-            Verified(Verified),
-            /// A mount with `force_unmount = true`.
-            ForceUnmount(ForceUnmount),
-            /// A script resource with `hooks`.
-            Hooked(Hooked),
-            /// Any of the above, with options of release 0.5.0 or later.
-            WithOptions(WithOptions),
-        }
-
-        /// The settings come first, so that storage kinds read their own `unfenced`.
-        #[derive(Serialize, Deserialize)]
-        #[serde(tag = "kind", rename_all = "snake_case")]
-        enum Serialized {
-            $($kind { #[serde(flatten)] settings: $settings, #[serde(flatten)] flag: Flag },)*
-        }
-
-        impl Serialized {
-            fn new(kind: Kind, flag: Flag) -> Self {
-                match kind {
-                    $(Kind::$kind(settings) => Self::$kind { settings, flag },)*
-                    Kind::Unfenced(inner) => Self::new(*inner.0, Flag { unfenced: true, ..flag }),
-                    Kind::Promotable(it) => {
-                        Self::new(*it.inner, Flag { replication: Some(it.mode), persistent: it.persistent, ..flag })
-                    }
-                    Kind::Verified(it) => Self::new(*it.inner, Flag { verification: it.keys, ..flag }),
-                    Kind::ForceUnmount(it) => Self::new(*it.0, Flag { force_unmount: true, ..flag }),
-                    Kind::Hooked(it) => Self::new(Kind::Script(it.script), Flag { hooks: it.hooks, ..flag }),
-                    Kind::IpWithOptions(it) => Self::new(Kind::Ip(it.ip), Flag { ip: it.options, ..flag }),
-                    Kind::WithOptions(it) => Self::new(*it.inner, Flag { options: it.options, ..flag }),
-                }
-            }
-        }
-
-        impl From<Kind> for Serialized {
-            fn from(kind: Kind) -> Self {
-                Self::new(kind, Flag::default())
-            }
-        }
-
-        impl From<Serialized> for Kind {
-            fn from(serialized: Serialized) -> Self {
-                match serialized {
-                    $(Serialized::$kind { settings, flag } => flag.apply(Self::$kind(settings)),)*
-                }
-            }
         }
 
         /// The schemas of all kinds.
@@ -185,58 +129,26 @@ macro_rules! kinds {
             pub fn schema(&self) -> &'static Schema {
                 match self {
                     $(Self::$kind(_) => &$module::SCHEMA,)*
-                    Self::Unfenced(inner) => inner.0.schema(),
-                    Self::Promotable(it) => it.inner.schema(),
-                    Self::Verified(it) => it.inner.schema(),
-                    Self::ForceUnmount(it) => it.0.schema(),
-                    Self::Hooked(_) => &script::SCHEMA,
-                    Self::IpWithOptions(_) => &ip::SCHEMA,
-                    Self::WithOptions(it) => it.inner.schema(),
                 }
             }
 
-            /// The kind-independent interface to the settings.
-            pub fn spec(&self) -> &dyn Spec {
+            /// Other modules ask the resource, which also knows the options.
+            fn spec(&self) -> &dyn Spec {
                 match self {
                     $(Self::$kind(settings) => settings,)*
-                    Self::Unfenced(settings) => settings,
-                    Self::Promotable(settings) => settings,
-                    Self::IpWithOptions(settings) => settings,
-                    Self::Verified(settings) => settings,
-                    Self::ForceUnmount(settings) => settings,
-                    Self::Hooked(settings) => settings,
-                    Self::WithOptions(settings) => settings,
                 }
             }
 
             fn spec_mut(&mut self) -> &mut dyn Spec {
                 match self {
                     $(Self::$kind(settings) => settings,)*
-                    Self::Unfenced(settings) => settings,
-                    Self::Promotable(settings) => settings,
-                    Self::IpWithOptions(settings) => settings,
-                    Self::Verified(settings) => settings,
-                    Self::ForceUnmount(settings) => settings,
-                    Self::Hooked(settings) => settings,
-                    Self::WithOptions(settings) => settings,
                 }
             }
 
             /// Parses the settings of the kind `schema` from a table. Problems go to `report`.
             pub fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Option<Self> {
-                let unfenced = schema.has_processes && keys.truth(UNFENCED.key, false, report);
-                let address = (schema.named)(keys).address.map(|(_, address)| address);
-                let ip = schema.has("announce").then(|| ip_options::read(keys, address, report)).unwrap_or_default();
-                let replication = replicated::read_mode(schema, keys, report);
-                let persistent = replicated::read_persistent(schema, replication, keys, report);
-                let verification = schema.has_processes.then(|| verification::read(keys, report)).unwrap_or_default();
-                let force_unmount = schema.has(FORCE_UNMOUNT.key) && keys.truth(FORCE_UNMOUNT.key, false, report);
-                let options = options::read(schema, keys, address, report);
-                let hooks = schema.has("hooks").then(|| hooks::read(keys, unfenced, options.harmless, report));
-                let hooks = hooks.unwrap_or_default();
-                let flag = Flag { unfenced, hooks, force_unmount, replication, persistent, ip, verification, options };
                 $(if schema.word == $module::SCHEMA.word {
-                    return $module::read(keys, report).map(|settings| flag.apply(Self::$kind(settings)));
+                    return $module::read(keys, report).map(Self::$kind);
                 })*
                 None
             }
@@ -280,29 +192,9 @@ kinds! {
 }
 
 impl Kind {
-    /// Replaces the values that may be secrets with [`MASK`].
-    pub fn mask(&mut self) {
-        self.spec_mut().mask();
-    }
-
     /// The kind's name in package files and output.
     pub fn word(&self) -> &'static str {
         self.schema().word
-    }
-
-    /// The mechanism that runs the resource.
-    pub fn hold(&self) -> Hold<'_> {
-        self.spec().hold()
-    }
-
-    /// Whether a running resource can change from these settings to `other` without a restart.
-    pub fn runs_alike(&self, other: &Self) -> bool {
-        let lasting = |kind: &Self| {
-            let live = |key: &str| kind.schema().fields.iter().any(|field| field.key == key && field.is_live);
-            kind.spec().values().into_iter().filter(|(key, _)| !live(key)).collect::<Vec<_>>()
-        };
-        // `unfenced` is live, but only a new mount verifies where a UUID is.
-        self.word() == other.word() && lasting(self) == lasting(other) && self.fenced_uuid() == other.fenced_uuid()
     }
 }
 
@@ -320,9 +212,21 @@ mod tests {
         for resource in &package.resources {
             let stored = serde_json::to_value(&resource.kind).unwrap();
             assert_eq!(stored["kind"], resource.kind.word());
-            for (key, _) in resource.kind.spec().values() {
+            for (key, _) in resource.values() {
                 assert!(resource.kind.schema().has(key), "{} has no {key}", resource.kind.word());
             }
+        }
+    }
+    #[test]
+    fn unfenced_is_serialized_once_for_every_kind_that_has_it() {
+        for resource in parse("all.toml", include_str!("all.toml")).unwrap().resources {
+            let mut json = serde_json::to_value(&resource).unwrap();
+            if resource.kind.schema().has("unfenced") {
+                json["unfenced"] = true.into();
+            }
+            let read: crate::package::Resource = serde_json::from_value(json.clone()).unwrap();
+            assert_eq!(read.is_unfenced(), resource.kind.schema().has_processes);
+            assert_eq!(serde_json::to_value(&read).unwrap(), json);
         }
     }
 }

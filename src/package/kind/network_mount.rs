@@ -31,6 +31,7 @@ pub(super) static SCHEMA: Schema = Schema {
         FORCE_UNMOUNT,
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named: |keys| Named { mount: given(keys, "mount"), ..Named::default() },
 };

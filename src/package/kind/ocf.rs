@@ -12,9 +12,9 @@ use toml::Value;
 use toml::de::DeValue;
 
 use self::not_here::{ALLOWED_IF_UNFENCED, NOT_HERE};
+use super::UNFENCED;
 use super::options::COMPARE_FILES;
 use super::replicated::{OCF_REPLICATION, PERSISTENT};
-use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec};
@@ -53,6 +53,7 @@ pub static SCHEMA: Schema = Schema {
         PERSISTENT,
     ],
     has_processes: true,
+    is_replicated: false,
     asks_itself: true,
     named: |_| Named::default(),
 };

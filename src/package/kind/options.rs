@@ -1,7 +1,7 @@
-//! The resource options of release 0.5.0 and later.
+//! The keys of a resource that are not among its kind's settings.
 //!
-//! A kind's settings are public structs, which cannot get new fields. To add an option, add a field to [`Options`], read it in
-//! [`read`], write it in `values`, and list its key in the schema of each kind that accepts it.
+//! To add an option, declare its [`Field`] and list that in the schema of each kind that accepts it. Then give it a field of
+//! [`Options`]; the compiler names the functions here that must handle it.
 
 use std::net::IpAddr;
 
@@ -9,11 +9,24 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::{Field, Guarantee, Hold, Kind, Schema, Spec, Steering};
+use super::replicated::{self, PERSISTENT, SCRIPT_REPLICATION};
+use super::verification::{self, Verification};
+use super::{Field, Hook, IpOptions, Kind, ProgramResource, ReplicationMode, Schema, hooks, ip_options};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Thing};
 
+pub(super) const UNFENCED: Field = Field::new(
+    "unfenced",
+    "true or false",
+    "`false`",
+    "accept that the service can outlive the lease; its guarantee is `none`",
+);
+pub(super) const FORCE_UNMOUNT: Field = Field::new(
+    "force_unmount",
+    "true or false",
+    "`false`",
+    "terminate processes that [keep the mount busy](#busy-mounts)",
+);
 pub(super) const SOURCE_FOR: Field = Field::new(
     "source_for",
     "list of addresses or networks",
@@ -44,131 +57,130 @@ pub(super) const FAILOVER_WITHOUT_FENCING: Field = Field::new(
 const DESTINATIONS_MAX: usize = 64;
 const COMPARED_PATHS_MAX: usize = 32;
 
-/// Defaults are omitted, so that earlier releases can read the resource.
+/// They are stored beside the kind's settings. Defaults are omitted, so that the previous release can read the resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Options {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub source_for: Vec<IpNet>,
+pub struct Options {
+    /// Of a kind with processes. Storage kinds have the key in their settings, because the keeper needs it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub harmless: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub compare_files: Vec<String>,
+    pub(crate) unfenced: bool,
+    /// Makes a script or OCF agent a replicated resource.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replication: Option<ReplicationMode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub failover_without_fencing: bool,
-}
-
-/// The settings of another kind, with options that they have no field for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct WithOptions {
-    pub(super) inner: Box<Kind>,
-    pub(super) options: Options,
-}
-
-impl Kind {
-    pub(super) fn with_options(self, mut options: Options) -> Self {
-        // JSON reaches this function without the checks of the parser.
-        options.harmless &= self.hooks().is_some();
-        options.failover_without_fencing &= self.schema().has(FAILOVER_WITHOUT_FENCING.key);
-        if !self.schema().has(SOURCE_FOR.key) {
-            options.source_for.clear();
-        }
-        if !self.schema().has(COMPARE_FILES.key) {
-            options.compare_files.clear();
-        }
-        if options == Options::default() {
-            return self;
-        }
-        Self::WithOptions(WithOptions { inner: Box::new(self), options })
-    }
-
-    /// The options, unless all have their defaults.
-    pub(crate) fn options(&self) -> Option<&Options> {
-        if let Self::WithOptions(it) = self { Some(&it.options) } else { None }
-    }
-
+    pub(crate) persistent: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) force_unmount: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hooks: Vec<Hook>,
+    #[serde(flatten)]
+    pub(crate) ip: IpOptions,
+    #[serde(flatten)]
+    pub(crate) verification: Verification,
     /// The destinations for which an address is the source.
-    pub(crate) fn source_for(&self) -> &[IpNet] {
-        self.options().map_or(&[], |options| &options.source_for)
-    }
-
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) source_for: Vec<IpNet>,
+    /// The hooks start nothing that must run on only one node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) harmless: bool,
     /// The files and directories that should be equal on all nodes.
-    pub(crate) fn compared_files(&self) -> &[String] {
-        self.options().map_or(&[], |options| &options.compare_files)
-    }
-
-    /// Whether the operator accepts that a former owner may still write to this storage.
-    pub(crate) fn fails_over_without_fencing(&self) -> bool {
-        self.options().is_some_and(|options| options.failover_without_fencing)
-    }
-
-    pub(super) fn without_options(&self) -> &Self {
-        if let Self::WithOptions(it) = self { &it.inner } else { self }
-    }
-
-    pub(super) fn without_options_mut(&mut self) -> &mut Self {
-        if let Self::WithOptions(it) = self { &mut it.inner } else { self }
-    }
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) compare_files: Vec<String>,
+    /// The operator accepts that a former owner may still write to this storage.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) failover_without_fencing: bool,
+    /// What the keeper runs in place of the kind's mechanism: the anchor of hooks, or the holder of a route.
+    #[serde(skip)]
+    pub(in crate::package) internal_program: Option<Box<ProgramResource>>,
 }
 
-impl Spec for WithOptions {
-    fn values(&self) -> Vec<(&'static str, Value)> {
-        let Options { source_for, harmless, compare_files, failover_without_fencing } = &self.options;
-        let mut values = self.inner.spec().values();
+impl Options {
+    /// Parses the options that `schema` has. Problems go to `report`.
+    pub(in crate::package) fn read(schema: &Schema, keys: &Keys<'_>, report: &mut Diagnostics) -> Self {
+        let truth =
+            |field: Field, report: &mut Diagnostics| schema.has(field.key) && keys.truth(field.key, false, report);
+        // None if the resource has no valid address, which is reported elsewhere.
+        let address = (schema.named)(keys).address.map(|(_, address)| address);
+        let unfenced = schema.has_processes && truth(UNFENCED, report);
+        let replication = replicated::read_mode(schema, keys, report);
+        let harmless = truth(HARMLESS, report);
+        Self {
+            unfenced,
+            replication,
+            persistent: replicated::read_persistent(schema, replication, keys, report),
+            force_unmount: truth(FORCE_UNMOUNT, report),
+            hooks: if schema.has("hooks") { hooks::read(keys, unfenced, harmless, report) } else { Vec::new() },
+            ip: if schema.has("announce") { ip_options::read(keys, address, report) } else { IpOptions::default() },
+            verification: if schema.has_processes { verification::read(keys, report) } else { Verification::default() },
+            source_for: if schema.has(SOURCE_FOR.key) { destinations(keys, address, report) } else { Vec::new() },
+            harmless,
+            compare_files: if schema.has(COMPARE_FILES.key) { compared_paths(keys, report) } else { Vec::new() },
+            failover_without_fencing: truth(FAILOVER_WITHOUT_FENCING, report),
+            internal_program: None,
+        }
+    }
+
+    /// Drops the options that do not apply to `kind`. JSON bypasses the parser, and stored logs replay through these rules.
+    pub(in crate::package) fn applied_to(self, kind: &Kind) -> Self {
+        let schema = kind.schema();
+        let (hooks, internal_program) = match kind {
+            Kind::Script(script) if !self.hooks.is_empty() => (self.hooks, Some(Box::new(hooks::anchor(script)))),
+            _ => (Vec::new(), None),
+        };
+        let replication = if schema.has(SCRIPT_REPLICATION.key) && hooks.is_empty() { self.replication } else { None };
+        let is_address = matches!(kind, Kind::Ip(_));
+        Self {
+            unfenced: self.unfenced && schema.has_processes,
+            replication,
+            persistent: self.persistent && replication.is_some(),
+            force_unmount: self.force_unmount && schema.has(FORCE_UNMOUNT.key),
+            ip: if is_address {
+                IpOptions { source_destinations: Vec::new(), ..self.ip }
+            } else {
+                IpOptions::default()
+            },
+            verification: if schema.has_processes { self.verification } else { Verification::default() },
+            source_for: if schema.has(SOURCE_FOR.key) { self.source_for } else { Vec::new() },
+            harmless: self.harmless && !hooks.is_empty(),
+            compare_files: if schema.has(COMPARE_FILES.key) { self.compare_files } else { Vec::new() },
+            failover_without_fencing: self.failover_without_fencing && schema.has(FAILOVER_WITHOUT_FENCING.key),
+            hooks,
+            internal_program,
+        }
+    }
+
+    /// The keys and values for a package file, without defaults. The hooks replace the script, and are written in its place.
+    pub(super) fn values(&self) -> Vec<(&'static str, Value)> {
+        let Self {
+            unfenced,
+            replication,
+            persistent,
+            force_unmount,
+            hooks: _,
+            ip,
+            verification,
+            source_for,
+            harmless,
+            compare_files,
+            failover_without_fencing,
+            internal_program: _,
+        } = self;
+        let flag = |field: Field, is_set: &bool| is_set.then(|| (field.key, true.into()));
+        let mut values = ip.values();
+        values.extend(replication.map(|mode| (SCRIPT_REPLICATION.key, mode.word().into())));
+        values.extend(flag(PERSISTENT, persistent));
+        values.extend(flag(FORCE_UNMOUNT, force_unmount));
+        values.extend(flag(UNFENCED, unfenced));
+        values.extend(verification.values());
         if !source_for.is_empty() {
             values.push((SOURCE_FOR.key, source_for.iter().map(IpNet::to_string).collect::<Vec<_>>().into()));
         }
-        values.extend(harmless.then(|| (HARMLESS.key, true.into())));
-        values.extend(failover_without_fencing.then(|| (FAILOVER_WITHOUT_FENCING.key, true.into())));
+        values.extend(flag(HARMLESS, harmless));
+        values.extend(flag(FAILOVER_WITHOUT_FENCING, failover_without_fencing));
         if !compare_files.is_empty() {
             values.push((COMPARE_FILES.key, compare_files.clone().into()));
         }
         values
-    }
-
-    fn hold(&self) -> Hold<'_> {
-        self.inner.hold()
-    }
-
-    fn claims(&self) -> Vec<Claim> {
-        let destinations = self.options.source_for.iter().copied().map(Claim::Source);
-        self.inner.spec().claims().into_iter().chain(destinations).collect()
-    }
-
-    fn provides(&self, device: &str) -> bool {
-        self.inner.spec().provides(device)
-    }
-
-    fn guarantee(&self, below: Option<Guarantee>) -> Guarantee {
-        if self.options.harmless { Guarantee::Harmless } else { self.inner.spec().guarantee(below) }
-    }
-
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        self.inner.spec().needs()
-    }
-
-    fn mask(&mut self) {
-        self.inner.mask();
-    }
-
-    fn passed_on(&self) -> Vec<&str> {
-        self.inner.spec().passed_on()
-    }
-
-    fn steering(&self) -> Option<Steering<'_>> {
-        self.inner.spec().steering()
-    }
-}
-
-/// `address` is none if the resource has no valid one, which is reported elsewhere.
-pub(super) fn read(schema: &Schema, keys: &Keys<'_>, address: Option<IpAddr>, report: &mut Diagnostics) -> Options {
-    Options {
-        source_for: if schema.has(SOURCE_FOR.key) { destinations(keys, address, report) } else { Vec::new() },
-        harmless: schema.has(HARMLESS.key) && keys.truth(HARMLESS.key, false, report),
-        compare_files: if schema.has(COMPARE_FILES.key) { compared_paths(keys, report) } else { Vec::new() },
-        failover_without_fencing: schema.has(FAILOVER_WITHOUT_FENCING.key)
-            && keys.truth(FAILOVER_WITHOUT_FENCING.key, false, report),
     }
 }
 
@@ -243,9 +255,10 @@ mod tests {
     fn options_survive_storage_beside_the_older_ones() {
         let package = parse("p", FILE).unwrap();
         assert!(to_toml(&package).contains("10.20.0.0/16"));
-        assert!(package.resources[0].kind.ip_options().is_some_and(|it| it.label.is_some() && !it.ping.is_empty()));
-        assert!(package.resources[1].kind.hooks().is_some());
-        assert_eq!(package.resources[1].kind.compared_files(), ["/etc/app"]);
+        let ip = &package.resources[0].options.ip;
+        assert!(ip.label.is_some() && !ip.ping.is_empty());
+        assert!(package.resources[1].hooks().is_some());
+        assert_eq!(package.resources[1].options.compare_files, ["/etc/app"]);
         assert_eq!(parse("p", &to_toml(&package)).unwrap(), package);
         assert_eq!(serde_json::from_value::<Package>(serde_json::to_value(&package).unwrap()).unwrap(), package);
     }
@@ -265,5 +278,30 @@ mod tests {
             let problems = parse("p", &FILE.replace(from, to)).unwrap_err().to_string();
             assert!(problems.contains(problem), "{problems}");
         }
+    }
+    #[test]
+    fn every_mount_keeps_force_unmount_in_storage_and_in_its_file() {
+        let text = include_str!("all.toml").replace("\nmount = ", "\nforce_unmount = true\nmount = ");
+        let package = parse("all.toml", &text).unwrap();
+        assert_eq!(package.resources.iter().filter(|resource| resource.options.force_unmount).count(), 3);
+        assert_eq!(parse("all.toml", &to_toml(&package)).unwrap(), package);
+        assert_eq!(serde_json::from_value::<Package>(serde_json::to_value(&package).unwrap()).unwrap(), package);
+    }
+
+    /// The parser refuses these, but a log can hold them.
+    #[test]
+    fn contradictory_options_in_json_keep_their_stored_meaning() {
+        let script = |keys: &str| -> crate::package::Resource {
+            let rest = r#""name":"s","kind":"script","script":"/x","start_timeout":1,"stop_timeout":1,"restarts":1,"restart_window":1"#;
+            serde_json::from_str(&format!("{{{keys},{rest}}}")).unwrap()
+        };
+        let replicated = r#""replication":"async","persistent":true"#;
+        assert!(script(replicated).is_persistent());
+        let unfenced = script(&format!(r#"{replicated},"unfenced":true"#));
+        assert!(unfenced.is_replicated() && unfenced.is_unfenced() && !unfenced.is_persistent());
+        let hooked = script(&format!(r#"{replicated},"hooks":[{{"when":["owner"],"command":["/y"]}}]"#));
+        assert!(hooked.hooks().is_some() && !hooked.is_replicated() && !hooked.is_persistent());
+        let foreign = script(r#""harmless":true,"force_unmount":true,"label":"a","source_for":["10.0.0.0/8"]"#);
+        assert_eq!(foreign.options, super::Options::default());
     }
 }

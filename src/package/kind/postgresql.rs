@@ -13,6 +13,7 @@ pub(crate) use self::replacement::{UPGRADE_GUIDE, database_replacement};
 use super::options::COMPARE_FILES;
 use super::program::{RESTART_WINDOW_DEFAULT, RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, RESTARTS_MAX};
 use super::verbs::{RESTART_WINDOW, restart_values};
+use super::{Capabilities, ReplicationMode};
 use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::keys::name;
 use crate::package::file::{Diagnostics, Keys};
@@ -68,6 +69,7 @@ pub static SCHEMA: Schema = Schema {
         COMPARE_FILES,
     ],
     has_processes: false,
+    is_replicated: true,
     asks_itself: true,
     named: |_| Named::default(),
 };
@@ -163,6 +165,39 @@ impl PostgresqlResource {
     /// The distribution's unit for the cluster.
     pub(crate) fn unit(&self) -> Option<String> {
         Some(format!("postgresql@{}.service", self.cluster.as_ref()?.replace('/', "-")))
+    }
+}
+
+impl PostgresqlResource {
+    /// Whether the programs or the configuration differ from those of `old`.
+    pub(super) fn needs_inspection(&self, old: Option<Replicated<'_>>) -> bool {
+        match old {
+            Some(Replicated::Postgresql(old)) => old.bin() != self.bin() || old.configuration != self.configuration,
+            Some(_) | None => self.configuration != Box::default(),
+        }
+    }
+
+    pub(super) fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
+            mode: ReplicationMode::Sync,
+            min_copies: self.min_copies,
+            followers: &self.followers,
+            restarts: (self.restarts, self.restart_window),
+            manages_files: true,
+            can_rebuild: true,
+            is_persistent: true,
+            promotes_by_position: false,
+            resumes_after_halt: true,
+            takes_guidance: true,
+            reports_details: true,
+            has_urgent_warnings: false,
+            verifies_reload: true,
+            has_lineage: true,
+            inspected_product: Some("PostgreSQL"),
+            // An empty node gets its copy without a further command, and uses its own configuration files.
+            seed_obstacle: Some(LISTEN_KEY),
+            restart_obstacle: None,
+        }
     }
 }
 

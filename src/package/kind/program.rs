@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 use toml::de::DeValue;
 
+use super::UNFENCED;
 use super::options::COMPARE_FILES;
-use super::unfenced::UNFENCED;
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, MASK, Named, Schema, Spec, mask_arguments};
 use crate::package::file::keys::{kind_of, text};
@@ -57,6 +57,7 @@ pub static SCHEMA: Schema = Schema {
         COMPARE_FILES,
     ],
     has_processes: true,
+    is_replicated: false,
     asks_itself: false,
     named: |_| Named::default(),
 };

@@ -8,6 +8,7 @@ use toml::Value;
 use super::options::COMPARE_FILES;
 use super::program::{RESTART_WINDOW_DEFAULT, RESTART_WINDOW_MAX, RESTART_WINDOW_MIN, RESTARTS_MAX};
 use super::verbs::{RESTART_WINDOW, restart_values};
+use super::{Capabilities, ReplicationMode};
 use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::{Millis, Thing};
@@ -57,6 +58,7 @@ pub static SCHEMA: Schema = Schema {
         COMPARE_FILES,
     ],
     has_processes: false,
+    is_replicated: true,
     asks_itself: true,
     named: |_| Named::default(),
 };
@@ -98,6 +100,37 @@ impl RedisResource {
 fn product(config: &str) -> &'static str {
     let name = Path::new(config).file_name().unwrap_or_default();
     if name.to_string_lossy().starts_with("valkey") { "valkey" } else { "redis" }
+}
+
+impl RedisResource {
+    /// Whether it is declared persistent, and `old` was not.
+    pub(super) fn needs_inspection(&self, old: Option<Replicated<'_>>) -> bool {
+        self.persistent && !matches!(old, Some(Replicated::Redis(old)) if old.persistent)
+    }
+
+    pub(super) fn capabilities(&self) -> Capabilities<'_> {
+        Capabilities {
+            mode: ReplicationMode::Async,
+            min_copies: 1,
+            followers: &[],
+            restarts: (self.restarts, self.restart_window),
+            manages_files: false,
+            can_rebuild: false,
+            is_persistent: self.persistent,
+            promotes_by_position: true,
+            resumes_after_halt: true,
+            takes_guidance: true,
+            reports_details: true,
+            has_urgent_warnings: true,
+            verifies_reload: true,
+            has_lineage: !self.cache,
+            inspected_product: Some("Redis"),
+            // A second server would overwrite the files of one that the takeover cannot identify.
+            seed_obstacle: Some(RUNNING_SERVER_KEY),
+            // A replica that restarts with another password than the primary's cannot follow it.
+            restart_obstacle: Some(PASSWORD_KEY),
+        }
+    }
 }
 
 impl Spec for RedisResource {
@@ -169,7 +202,7 @@ mod tests {
         let package = parse("p", &text).map_err(|all| all.to_string())?;
         assert_eq!(parse("p", &to_toml(&package)).unwrap(), package);
         let Kind::Redis(redis) = &package.resources[0].kind else { panic!("{package:?}") };
-        assert_eq!(package.resources[0].kind.is_persistent(), redis.persistent);
+        assert_eq!(package.resources[0].is_persistent(), redis.persistent);
         Ok(redis.clone())
     }
 

@@ -1,14 +1,12 @@
 //! Replicated resources, and the `replication` key that makes a script or OCF agent one of them.
-//!
-//! The key wraps the kind's settings, because a new field in those public structs would break the programs that construct them.
 
 use serde::{Deserialize, Serialize};
-use toml::Value;
 
-use super::{DrbdResource, Field, Guarantee, Hold, Kind, PostgresqlResource, RedisResource, Schema, Spec, Verbs, ocf};
+use super::Capabilities;
+use super::{DrbdResource, Field, PostgresqlResource, RedisResource, Schema, Verbs, ocf};
+use crate::package::Resource;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Millis, Thing};
 
 pub(super) const SCRIPT_REPLICATION: Field = Field::new(
     "replication",
@@ -33,13 +31,20 @@ pub(super) const PERSISTENT: Field = Field::new(
 .live();
 
 /// Whether a commit waits for the replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ReplicationMode {
     /// A promoted copy has every acknowledged write.
     Sync,
     /// A failover can lose writes.
     Async,
+}
+
+impl ReplicationMode {
+    pub(super) fn word(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// A service that runs as a replica on every listed node, and is promoted on the owner.
@@ -57,101 +62,81 @@ pub enum Replicated<'s> {
     Redis(&'s RedisResource),
 }
 
-impl Replicated<'_> {
-    pub(crate) fn mode(self) -> ReplicationMode {
+/// Every match here names each driver, so that a new one does not compile until it has answered.
+impl<'s> Replicated<'s> {
+    pub(crate) fn capabilities(self) -> Capabilities<'s> {
         match self {
-            Self::Postgresql(_) | Self::Drbd(_) => ReplicationMode::Sync,
-            Self::Script(_, mode) => mode,
-            Self::Agent(_) | Self::Redis(_) => ReplicationMode::Async,
+            Self::Postgresql(database) => database.capabilities(),
+            Self::Redis(redis) => redis.capabilities(),
+            Self::Drbd(drbd) => drbd.capabilities(),
+            Self::Script(commands, mode) => capabilities_of_commands(commands, mode),
+            Self::Agent(commands) => capabilities_of_commands(commands, ReplicationMode::Async),
         }
     }
 
-    pub(crate) fn min_copies(self) -> u32 {
+    /// The checksum of the settings that the package file gives the service, and that its copies load without a restart.
+    pub(crate) fn configuration_checksum(self) -> Option<u32> {
         match self {
-            Self::Postgresql(database) => database.min_copies,
-            Self::Drbd(_) | Self::Script(..) | Self::Agent(_) | Self::Redis(_) => 1,
+            Self::Postgresql(database) => Some(database.configuration.checksum()),
+            Self::Redis(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
         }
     }
 
-    /// Whether pkgctl creates, clones and rewinds the data itself.
-    pub(crate) fn manages_files(self) -> bool {
-        matches!(self, Self::Postgresql(_))
-    }
-
-    /// Whether a copy can be overwritten on request.
-    pub(crate) fn can_rebuild(self) -> bool {
-        matches!(self, Self::Postgresql(_) | Self::Drbd(_))
-    }
-
-    pub(crate) fn restarts(self) -> (u32, Millis) {
+    /// Whether the nodes must be inspected before this definition replaces `old`.
+    pub(crate) fn needs_inspection(self, old: Option<Replicated<'_>>) -> bool {
         match self {
-            Self::Postgresql(database) => (database.restarts, database.restart_window),
-            Self::Redis(redis) => (redis.restarts, redis.restart_window),
-            Self::Drbd(_) => (0, super::program::RESTART_WINDOW_DEFAULT),
-            Self::Script(verbs, _) | Self::Agent(verbs) => verbs.restarts(),
+            Self::Postgresql(database) => database.needs_inspection(old),
+            Self::Redis(redis) => redis.needs_inspection(old),
+            Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => false,
+        }
+    }
+
+    /// The distribution's unit that a seed or a rebuild stops and disables.
+    pub(crate) fn unit_to_stop(self) -> Option<String> {
+        match self {
+            Self::Postgresql(database) => database.unit(),
+            Self::Redis(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
+        }
+    }
+
+    /// The names that the distribution's unit may have, if it is masked once the package is seeded.
+    pub(crate) fn units_to_mask(self) -> Option<Vec<String>> {
+        match self {
+            Self::Redis(redis) => Some(redis.units()),
+            Self::Postgresql(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
         }
     }
 }
 
-/// The settings of a script or OCF agent that has the `replication` key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Promotable {
-    pub(super) inner: Box<Kind>,
-    pub(super) mode: ReplicationMode,
-    pub(super) persistent: bool,
+fn capabilities_of_commands(commands: &dyn Verbs, mode: ReplicationMode) -> Capabilities<'static> {
+    Capabilities {
+        mode,
+        min_copies: 1,
+        followers: &[],
+        restarts: commands.restarts(),
+        manages_files: false,
+        can_rebuild: false,
+        // The option `persistent` can declare otherwise.
+        is_persistent: false,
+        promotes_by_position: false,
+        resumes_after_halt: false,
+        takes_guidance: mode == ReplicationMode::Async,
+        reports_details: false,
+        has_urgent_warnings: false,
+        verifies_reload: false,
+        has_lineage: false,
+        inspected_product: None,
+        seed_obstacle: None,
+        restart_obstacle: None,
+    }
 }
 
-impl Kind {
+impl Resource {
+    /// Whether it is replicated, and its copies keep their data across a restart.
     pub(crate) fn is_persistent(&self) -> bool {
-        matches!(self.without_options(), Self::Promotable(Promotable { persistent: true, .. }))
-            || matches!(self.without_options(), Self::Redis(redis) if redis.persistent)
-            || matches!(self.without_options(), Self::Verified(it) if it.inner.is_persistent())
-    }
-
-    /// Applies the keys `replication` and `persistent`.
-    pub(super) fn promotable_if(self, mode: Option<ReplicationMode>, persistent: bool) -> Self {
-        let Some(mode) = mode else { return self };
-        if !matches!(self, Self::Script(_) | Self::Ocf(_)) {
-            return self;
-        }
-        Self::Promotable(Promotable { inner: Box::new(self), mode, persistent })
-    }
-}
-
-impl Spec for Promotable {
-    fn values(&self) -> Vec<(&'static str, Value)> {
-        let mut values = self.inner.spec().values();
-        let word = match self.mode {
-            ReplicationMode::Sync => "sync",
-            ReplicationMode::Async => "async",
-        };
-        values.push((SCRIPT_REPLICATION.key, word.into()));
-        values.extend(self.persistent.then(|| (PERSISTENT.key, true.into())));
-        values
-    }
-
-    fn hold(&self) -> Hold<'_> {
-        match &*self.inner {
-            Kind::Script(script) => Hold::Replica(Replicated::Script(script, self.mode)),
-            Kind::Ocf(agent) => Hold::Replica(Replicated::Agent(agent)),
-            other => other.hold(),
-        }
-    }
-
-    fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {
-        Guarantee::Kernel
-    }
-
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        self.inner.spec().needs()
-    }
-
-    fn mask(&mut self) {
-        self.inner.mask();
-    }
-
-    fn passed_on(&self) -> Vec<&str> {
-        self.inner.spec().passed_on()
+        // The parser refuses `unfenced` here. A stored definition that has it was never counted as persistent.
+        let is_declared = self.options.persistent && !self.options.unfenced;
+        is_declared || self.hold().replicated().is_some_and(|service| service.capabilities().is_persistent)
     }
 }
 

@@ -21,6 +21,8 @@ pub struct Schema {
     pub fields: &'static [Field],
     /// Whether the resource consists of processes, which permits command checks and `on = "every-node"`.
     pub has_processes: bool,
+    /// Whether it always runs as a replica on every node.
+    pub is_replicated: bool,
     /// Whether the kind has a built-in health check.
     pub asks_itself: bool,
     /// Extracts the objects that a table refers to, even if the table has errors.

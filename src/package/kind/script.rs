@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::UNFENCED;
 use super::hooks::HOOKS;
 use super::options::{COMPARE_FILES, HARMLESS};
 use super::replicated::{PERSISTENT, SCRIPT_REPLICATION};
-use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, Verb, Verbs, read_restarts, restart_values};
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
@@ -36,6 +36,7 @@ pub static SCHEMA: Schema = Schema {
         HARMLESS,
     ],
     has_processes: true,
+    is_replicated: false,
     asks_itself: true,
     named: |_| Named::default(),
 };

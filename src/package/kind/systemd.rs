@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::UNFENCED;
 use super::options::COMPARE_FILES;
 use super::schema::given;
-use super::unfenced::UNFENCED;
 use super::verbs::{RESTART_WINDOW, RESTARTS, read_restarts, restart_values};
 use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Kind, Named, Schema, Spec};
@@ -34,6 +34,7 @@ pub static SCHEMA: Schema = Schema {
         COMPARE_FILES,
     ],
     has_processes: true,
+    is_replicated: false,
     asks_itself: true,
     named: |keys| Named { unit: given(keys, "unit"), ..Named::default() },
 };
@@ -76,11 +77,16 @@ impl Spec for SystemdResource {
 impl Resource {
     /// A `systemd` resource without the keys whose checks take time or run commands. None for other kinds.
     pub(crate) fn bare_unit(&self) -> Option<Self> {
-        let Hold::Unit(service) = self.kind.hold() else { return None };
+        let Hold::Unit(service) = self.hold() else { return None };
         if self.kind.container().is_some() {
             return None;
         }
-        Some(Self { kind: Kind::Systemd(service.clone()), check: None, ..self.clone() })
+        Some(Self {
+            kind: Kind::Systemd(service.clone()),
+            options: super::Options::default(),
+            check: None,
+            ..self.clone()
+        })
     }
 
     /// The time limit for a start, given the unit's own. A longer one replaces the default.

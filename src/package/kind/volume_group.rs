@@ -23,6 +23,7 @@ pub static SCHEMA: Schema = Schema {
         FAILOVER_WITHOUT_FENCING,
     ],
     has_processes: false,
+    is_replicated: false,
     asks_itself: false,
     named: |keys| {
         let group = given(keys, "group").map(|(span, group)| (span, bare_name(group)));

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::signal::by_number;
+use crate::package::kind::Options;
 use crate::package::kind::program;
 use crate::package::parse::{RESOURCES_MAX, parse, resource};
 use crate::package::{
@@ -137,13 +138,13 @@ fn a_check() -> impl Strategy<Value = Option<Check>> {
 fn a_resource() -> impl Strategy<Value = Resource> {
     let timeout = || millis(resource::TIMEOUT_MIN, resource::TIMEOUT_MAX);
     let kind = prop_oneof![ip(), program(), script(), ocf(), systemd(), lun(), volume_group(), filesystem()];
-    let kind = (kind, any::<bool>()).prop_map(|(kind, unfenced)| kind.unfenced_if(unfenced));
-    let drawn = (name(), any::<bool>(), timeout(), timeout(), a_check(), kind);
-    drawn.prop_map(|(name, everywhere, start_timeout, stop_timeout, check, kind)| {
+    let drawn = (name(), any::<bool>(), timeout(), timeout(), a_check(), kind, any::<bool>());
+    drawn.prop_map(|(name, everywhere, start_timeout, stop_timeout, check, kind, unfenced)| {
         let on = if everywhere && kind.schema().has_processes { On::EveryNode } else { On::Owner };
         let own = || Check { question: Question::Own, every: Millis(10_000), timeout: Millis(5000), failures: 3 };
         let check = check.or_else(|| kind.schema().asks_itself.then(own));
-        Resource { name: ResourceName::new(name).unwrap(), on, start_timeout, stop_timeout, check, kind }
+        let options = Options { unfenced, ..Options::default() }.applied_to(&kind);
+        Resource { name: ResourceName::new(name).unwrap(), on, start_timeout, stop_timeout, check, kind, options }
     })
 }
 
@@ -158,18 +159,11 @@ fn package() -> impl Strategy<Value = Package> {
         let mut paths = std::collections::BTreeSet::new();
         resources.retain(|r| match &r.kind {
             Kind::Ip(ip) => addresses.insert(ip.address),
-            Kind::IpWithOptions(_) => r.kind.hold().address().is_some_and(|ip| addresses.insert(ip.address)),
             Kind::HealthPort(_) => paths.insert("health port".to_owned()),
             Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) | Kind::CloudIp(_) | Kind::Container(_) => true,
-            Kind::BindMount(_) | Kind::NetworkMount(_) | Kind::ForceUnmount(_) | Kind::Hooked(_) => false,
-            Kind::WithOptions(_) => false,
-            Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Redis(_) | Kind::Promotable(_) => {
-                paths.insert("replicated".to_owned())
-            }
+            Kind::BindMount(_) | Kind::NetworkMount(_) => false,
+            Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Redis(_) => paths.insert("replicated".to_owned()),
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
-            Kind::Unfenced(_) | Kind::Verified(_) => {
-                r.kind.hold().unit().is_none_or(|unit| paths.insert(unit.to_owned()))
-            }
             Kind::VolumeGroup(group) => paths.insert(group.group.clone()),
             Kind::Lun(lun) => paths.insert(lun.device.clone()),
             Kind::Filesystem(fs) => paths.insert(fs.device.clone()) && paths.insert(fs.mount.clone()),

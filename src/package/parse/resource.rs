@@ -9,6 +9,7 @@ use super::devices;
 use crate::package::file::keys::name;
 use crate::package::file::suggest::{choice, nearest};
 use crate::package::file::{Diagnostics, Keys};
+use crate::package::kind::Options;
 use crate::package::kind::ip::is_on_two_links;
 use crate::package::kind::{self, Named, Schema, systemd};
 
@@ -61,7 +62,7 @@ pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
 
 /// Reports a port, route or destination that the package has already claimed.
 fn check_claims(keys: &Keys<'_>, resource: &Resource, claimed: &mut Vec<Claim>, report: &mut Diagnostics) {
-    for claim in resource.kind.spec().claims() {
+    for claim in resource.claims() {
         let is_repeated =
             matches!(claim, Claim::Port(_) | Claim::Route(_) | Claim::Source(_)) && claimed.contains(&claim);
         if let Some(value) = keys.get(claim.key())
@@ -75,7 +76,7 @@ fn check_claims(keys: &Keys<'_>, resource: &Resource, claimed: &mut Vec<Claim>, 
 
 /// Reports a bind mount whose source does not fail over with the package.
 fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], report: &mut Diagnostics) {
-    let Some((source, value)) = resource.kind.hold().bind_source().zip(keys.get("source")) else { return };
+    let Some((source, value)) = resource.hold().bind_source().zip(keys.get("source")) else { return };
     if !earlier.iter().any(|claim| matches!(claim, Claim::Mount(mount) if kind::filesystem::is_below(source, mount))) {
         let what = format!("{} is not on an earlier filesystem of this package", quoted(source));
         report.add(
@@ -88,7 +89,7 @@ fn check_bind_source(keys: &Keys<'_>, resource: &Resource, earlier: &[Claim], re
 
 /// Reports an address whose implicit route resource would have no valid name of its own.
 fn check_route_holder(keys: &Keys<'_>, resource: &Resource, names: &[Option<ResourceName>], report: &mut Diagnostics) {
-    if !resource.kind.announces_route() {
+    if !resource.announces_route() {
         return;
     }
     let Some(value) = keys.get("announce") else { return };
@@ -241,19 +242,21 @@ fn read(
     let limits = TIMEOUT_MIN..=TIMEOUT_MAX;
     let start_timeout = keys.duration("start_timeout", schema.timeout, limits.clone(), report);
     let stop_timeout = keys.duration("stop_timeout", schema.timeout, limits, report);
+    let options = Options::read(schema, keys, report);
     let kind = Kind::read(schema, keys, report);
     let check = check::read(keys, schema, report);
     if on == On::EveryNode {
         refuse_floating_ip_check(keys, check.as_ref(), floating, report);
     }
-    Some(Resource { name: name?, on, start_timeout, stop_timeout, check, kind: kind? })
+    let kind = kind?;
+    Some(Resource { name: name?, on, start_timeout, stop_timeout, check, options: options.applied_to(&kind), kind })
 }
 
 /// Parses the key `on`. Only kinds with processes can run on every node.
 fn on(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> On {
     let Some(given) = keys.text("on", "on = \"every-node\"", report) else { return On::Owner };
     let word = *given.get_ref();
-    let is_replicated = ["postgresql", "drbd", "redis"].contains(&schema.word) || keys.get("replication").is_some();
+    let is_replicated = schema.is_replicated || keys.get("replication").is_some();
     let (what, remedy) = match word {
         "owner" => return On::Owner,
         "every-node" if is_replicated => {

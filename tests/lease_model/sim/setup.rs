@@ -40,6 +40,7 @@ fn definition(nodes: usize) -> Package {
         on: On::Owner,
         start_timeout: Millis(1000),
         stop_timeout: Millis(1000),
+        options: Default::default(),
         check: None,
         kind: Kind::Ip(ip),
     };

@@ -133,6 +133,7 @@ fn resource(name: &str, kind: Kind) -> Resource {
         on: On::Owner,
         start_timeout,
         stop_timeout,
+        options: Default::default(),
         check: None,
         kind,
     }

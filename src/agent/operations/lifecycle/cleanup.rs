@@ -37,7 +37,7 @@ impl Selection<'_> {
                 let is_of_other_ownership = place.token != target.token;
                 let is_same_resource = place.resource == target.resource.name;
                 // A restart in place does not change the node's role, so it must not run the hooks for its end.
-                let has_hooks = target.resource.kind.hooks().is_some();
+                let has_hooks = target.resource.hooks().is_some();
                 is_of_other_ownership || (is_same_resource && !has_hooks)
             }
         }
@@ -73,7 +73,7 @@ impl<P: Platform> KeeperHost<P> {
             if inspector.is_leash_open(&instance).await {
                 continue;
             }
-            if instance.resource.kind.hooks().is_some() {
+            if instance.resource.hooks().is_some() {
                 self.finish_hooks(inspector, &instance).await;
                 continue;
             }
@@ -144,7 +144,7 @@ impl<P: Platform> KeeperHost<P> {
 
     /// Runs the stop command in a new leash, if the resource has such a command and its start command may have run.
     async fn run_stop_command(&self, instance: &Instance) -> Result<(), Trouble> {
-        let Hold::Verbs(commands) = instance.resource.kind.hold() else { return Ok(()) };
+        let Hold::Verbs(commands) = instance.resource.hold() else { return Ok(()) };
         let has_begun = instance.leash.is_some() || instance.evidence.has_rebooted;
         if !has_begun {
             return Ok(());

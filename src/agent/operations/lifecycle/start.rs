@@ -29,7 +29,7 @@ impl<P: Platform> KeeperHost<P> {
         target: &Target,
     ) -> Result<String, Trouble> {
         let mut target = target.clone();
-        target.resource.kind.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
+        target.resource.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
         let target = &target;
         self.prepare_container(target).await?;
         let Some(inspector) = self.inspector_for(target) else {
@@ -48,7 +48,7 @@ impl<P: Platform> KeeperHost<P> {
         }
 
         mark_starting(inspector, target, must_be_contained);
-        let result = match target.resource.kind.hooks() {
+        let result = match target.resource.hooks() {
             Some(_) => self.announce_owner(consensus, inspector, target).await,
             None => self.start_with_retry(inspector, target, requested_at).await,
         };
@@ -64,9 +64,8 @@ impl<P: Platform> KeeperHost<P> {
 
     /// Prepares the unit of a container. Does nothing for other resources.
     async fn prepare_container(&self, target: &Target) -> Result<(), Trouble> {
-        let kind = &target.resource.kind;
-        let Some(container) = kind.container() else { return Ok(()) };
-        let Some(unit) = kind.hold().unit() else { return Ok(()) };
+        let Some(container) = target.resource.kind.container() else { return Ok(()) };
+        let Some(unit) = target.resource.hold().unit() else { return Ok(()) };
         let mut context = reload::context(self, target);
         context.environment.extend(container.environment.clone());
         Secrets::resolve(&self.platform, &mut context, false).await?;
@@ -96,7 +95,7 @@ impl<P: Platform> KeeperHost<P> {
         target: &Target,
         requested_at: VoterTime,
     ) -> Result<String, Trouble> {
-        let was_killed = match target.resource.kind.hold().unit() {
+        let was_killed = match target.resource.hold().unit() {
             Some(unit) => inspector.was_killed(unit).await,
             None => false,
         };
@@ -123,7 +122,7 @@ impl<P: Platform> KeeperHost<P> {
 
 /// Tracks the resource as starting. An instance that is still tracked keeps its evidence.
 fn mark_starting(inspector: &dyn Inspector, target: &Target, must_be_contained: bool) {
-    if let Some(unit) = target.resource.kind.hold().unit() {
+    if let Some(unit) = target.resource.hold().unit() {
         inspector.set_unfenced(unit, target.resource.is_unfenced());
     }
     let mut new = Instance::new(target.place(), target.node.clone(), target.resource.clone(), must_be_contained);

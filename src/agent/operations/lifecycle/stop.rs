@@ -32,12 +32,12 @@ impl<P: Platform> KeeperHost<P> {
             return resource::stop_with_outcome(self, target).await;
         };
         let _exclusive = inspector.instances().cleanup_lock(&target.package).lock_owned().await;
-        if target.resource.kind.hooks().is_some() {
+        if target.resource.hooks().is_some() {
             return self.stop_hooks(inspector, target).await;
         }
         let result = match mark_stopping(inspector, target) {
             Some(instance) => self.stop_instance(inspector, target, instance).await,
-            None if target.resource.kind.hold().unit().is_some() => return self.close_leash_only(target).await,
+            None if target.resource.hold().unit().is_some() => return self.close_leash_only(target).await,
             None => resource::stop_with_outcome(self, target).await,
         };
         mark_stop_ended(inspector, target, result.is_ok());

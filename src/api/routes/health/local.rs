@@ -51,11 +51,10 @@ pub(super) fn findings(state: &State, Inputs { node, local, raft, .. }: &Inputs)
 
 #[cfg(test)]
 mod tests {
-    use serde::Serialize;
 
     use super::*;
     use crate::api::local::Local;
-    use crate::engine::{SessionId, codec};
+
     use crate::keeper_protocol::LeaseView;
 
     fn warned(lease: LeaseView) -> bool {

@@ -116,7 +116,7 @@ fn lost_peer(state: &State, raft: &RaftStatus, local: &Local, facts: &LocalFacts
 fn waiting_writes(state: &State, peer: NodeId) -> Vec<Finding> {
     let name = state.name_of(peer);
     let finding = |group: Group<'_>| {
-        let until = match group.min_copies {
+        let until = match group.capabilities.min_copies {
             _ if !group.waits_for(peer) => return None,
             2.. => "until it returns, because of min_copies",
             _ => "until it returns, is fenced or is confirmed off",

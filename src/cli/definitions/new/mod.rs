@@ -246,7 +246,7 @@ fn next_steps(package: &Package, verb: &New) -> Vec<(String, &'static str)> {
         None => format!("./{name}.toml"),
     };
     let services = package.resources.iter().filter(|resource| resource.kind.container().is_none());
-    let units = services.filter_map(|resource| resource.kind.hold().unit());
+    let units = services.filter_map(|resource| resource.hold().unit());
     let mut steps: Vec<_> =
         units.map(|unit| (format!("systemctl disable --now {unit}"), "on every node; pkgctl starts it")).collect();
     steps.push((format!("pkgctl check {target}"), "check that every node can run it"));
@@ -275,7 +275,7 @@ mod tests {
             for text in [text.replace("\n#= ", "\n"), text] {
                 let package = validate(&text).unwrap();
                 assert_eq!(package.resources.len(), verb.ip.len() + verb.unit.len() + verb.command.len().min(1));
-                if let crate::package::kind::Hold::Program(program) = package.resources[0].kind.hold() {
+                if let crate::package::kind::Hold::Program(program) = package.resources[0].hold() {
                     assert!(program.command[0].ends_with("/sh") && program.command[1..] == verb.command[1..]);
                 }
             }
@@ -300,7 +300,7 @@ mod tests {
             for template in ["nginx", "haproxy", "postgresql-replicated", "template", "aws"] {
                 let verb = verb(&format!("--template {template} --ip {ip}"));
                 let package = validate(&templates::fill(template, &verb.package, &nodes(), &verb).unwrap()).unwrap();
-                let address = package.resources.iter().find_map(|resource| resource.kind.hold().address()).unwrap();
+                let address = package.resources.iter().find_map(|resource| resource.hold().address()).unwrap();
                 assert_eq!(address.device, device, "{template}");
             }
         }
@@ -319,7 +319,7 @@ mod tests {
             let verb = verb(&format!("--template {template} --ip {}", given.join(" --ip ")));
             let text = templates::fill(template, &verb.package, &nodes(), &verb).unwrap();
             let package = validate(&text).unwrap();
-            let addresses = package.resources.iter().filter_map(|resource| resource.kind.hold().address());
+            let addresses = package.resources.iter().filter_map(|resource| resource.hold().address());
             assert_eq!(addresses.map(|ip| format!("{}/{}", ip.address, ip.prefix)).collect::<Vec<_>>(), given);
             let mut settings = text.lines().filter(|line| !line.starts_with('#'));
             assert!(!settings.any(|line| line.contains("\"10.") || line.contains("fd00")), "{text}");
@@ -343,7 +343,7 @@ mod tests {
             let text = filled.unwrap();
             let package = validate(&text).unwrap();
             assert_eq!((package.name.as_str(), package.nodes[1].as_str()), ("web", "b"), "{text}");
-            let ip = package.resources.iter().find_map(|resource| resource.kind.hold().address()).unwrap();
+            let ip = package.resources.iter().find_map(|resource| resource.hold().address()).unwrap();
             assert_eq!((ip.address.to_string().as_str(), ip.prefix, ip.device.as_str()), ("192.0.2.9", 26, "bond0"));
             assert!(
                 !text.contains(&example.to_string()) && !text.contains(&format!("pkgctl init {template}")),

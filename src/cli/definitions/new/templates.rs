@@ -43,7 +43,7 @@ pub(super) const TEMPLATES: &[(&str, &str)] = templates![
 pub(super) fn fill(template: &str, name: &PackageName, nodes: &[String], verb: &New) -> Result<String, Failed> {
     let (_, original) = TEMPLATES.iter().find(|(known, _)| *known == template).expect("clap checks the name");
     let package = parse(template, original).map_err(|problems| Failed::outcome(problems.to_string()))?;
-    let mut examples: Vec<_> = package.resources.iter().filter_map(|resource| resource.kind.hold().address()).collect();
+    let mut examples: Vec<_> = package.resources.iter().filter_map(|resource| resource.hold().address()).collect();
     let mut text = (*original).to_owned();
     for address in &verb.ip {
         let Some(at) = examples.iter().position(|example| example.address.is_ipv4() == address.addr().is_ipv4()) else {

@@ -158,7 +158,7 @@ fn guarantee(survey: &Survey, view: &PackageView) -> Option<Finding> {
     }
     let weak =
         view.resources.iter().filter(|one| one.resource.on.is_owner() && one.guarantee == Guarantee::Nothing.word());
-    let has_hooks = weak.clone().any(|one| one.resource.kind.hooks().is_some());
+    let has_hooks = weak.clone().any(|one| one.resource.hooks().is_some());
     let weak = list(weak.map(|one| one.resource.label()));
     let unfenced = survey.fences.iter().filter(|fence| fence.device.is_none()).map(|fence| &fence.node);
     let unfenced = list(unfenced.filter(|name| view.nodes.iter().any(|node| node.name == **name)));

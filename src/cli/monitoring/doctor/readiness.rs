@@ -60,10 +60,8 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
         findings.push(Finding::advice(kind, message, remedy).packages([name]));
     }
     let services = view.resources.iter().map(|one| &one.resource).filter(|resource| resource.has_leased_processes());
-    let services =
-        services.filter(|resource| resource.kind.hooks().is_none() && resource.kind.hold().timer().is_none());
-    let unchecked =
-        services.filter(|resource| resource.kind.verification().is_none_or(|keys| keys.validate.is_empty()));
+    let services = services.filter(|resource| resource.hooks().is_none() && resource.hold().timer().is_none());
+    let unchecked = services.filter(|resource| resource.options.verification.validate.is_empty());
     let unchecked = list(unchecked.map(|resource| resource.label()));
     if !unchecked.is_empty() && survey.verdicts.iter().any(|one| is_standby(view, one)) {
         let message = format!("'{name}': the configuration files of {unchecked} are not verified on the standbys");

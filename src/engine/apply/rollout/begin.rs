@@ -158,7 +158,7 @@ fn needs_restart(definition: &Package, on: On) -> bool {
 
 /// Restarting the copies moves the primary role and the addresses, so these need no restart of their own.
 fn moves_with_primary(resource: &Resource) -> bool {
-    resource.is_replicated() || resource.kind.hold().address().is_some()
+    resource.is_replicated() || resource.hold().address().is_some()
 }
 
 /// Whether one of the owner's resources becomes an every-node resource that is not replicated.

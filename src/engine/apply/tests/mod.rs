@@ -86,6 +86,7 @@ pub(super) fn package(name: &str, address: &str, nodes: &[usize]) -> Package {
         on: On::Owner,
         start_timeout: Millis(1000),
         stop_timeout: Millis(1000),
+        options: Default::default(),
         check: None,
         kind,
     };

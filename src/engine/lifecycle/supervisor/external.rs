@@ -93,8 +93,8 @@ impl Slot {
 
     /// Only a health check can end the wait, and no package's scripts stop a container.
     fn may_await_upgrade(&self) -> bool {
-        let kind = &self.resource.kind;
-        kind.hold().unit().is_some() && kind.container().is_none() && self.resource.check.is_some()
+        let resource = &self.resource;
+        resource.hold().unit().is_some() && resource.kind.container().is_none() && resource.check.is_some()
     }
 }
 
@@ -137,7 +137,7 @@ impl Supervisor {
             return None;
         }
         slot.external.exit = Some(ended.clone());
-        slot.resource.kind.hold().unit().map(str::to_owned)
+        slot.resource.hold().unit().map(str::to_owned)
     }
 
     /// Replaces the description of a deferred exit with a more exact one.

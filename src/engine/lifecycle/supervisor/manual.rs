@@ -16,7 +16,7 @@ impl Work {
     /// Schedules the reopening of leashes during maintenance, and resumes automatic starts after it.
     pub(super) fn update_manual_control(&mut self) {
         for slot in &mut self.slots {
-            let is_unit = matches!(slot.resource.kind.hold(), Hold::Unit(_));
+            let is_unit = matches!(slot.resource.hold(), Hold::Unit(_));
             if slot.state != ResourceState::Starting && slot.external.awaits_upgrade() {
                 slot.end_external_control();
             }

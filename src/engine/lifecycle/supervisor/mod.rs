@@ -571,14 +571,14 @@ impl Slot {
     }
 
     fn is_storage(&self) -> bool {
-        match self.resource.kind.hold() {
+        match self.resource.hold() {
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => true,
             Hold::Address(_) | Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => false,
         }
     }
 
     fn has_processes(&self) -> bool {
-        match self.resource.kind.hold() {
+        match self.resource.hold() {
             Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => true,
             Hold::Address(_) | Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => false,
         }
@@ -586,7 +586,7 @@ impl Slot {
 
     /// Whether the start must be completed by an [`Action::Open`].
     fn opens(&self) -> bool {
-        match self.resource.kind.hold() {
+        match self.resource.hold() {
             Hold::Address(_) => true,
             Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => false,
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => false,
@@ -611,12 +611,12 @@ impl Slot {
         if self.resource.on == On::EveryNode {
             return Some((u32::MAX, COUNTED_WITHIN));
         }
-        let (limit, window) = match self.resource.kind.hold() {
+        let (limit, window) = match self.resource.hold() {
             Hold::Address(_) => return None,
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => return Some((LOSSES_MAX, LOSSES_WITHIN)),
             Hold::Program(program) => (program.restarts, program.restart_window),
             Hold::Unit(unit) => (unit.restarts, unit.restart_window),
-            Hold::Replica(service) => service.restarts(),
+            Hold::Replica(service) => service.capabilities().restarts,
             Hold::Verbs(verbs) => verbs.restarts(),
         };
         Some((limit, window.duration()))

@@ -37,7 +37,7 @@ impl Supervisor {
             // The first check is known to have passed only if the package was reported as running.
             match slot.resource.check {
                 // During maintenance, a unit's leash is open even if the operator has stopped the unit.
-                Some(_) if work.hands_off && slot.resource.kind.hold().unit().is_some() => {
+                Some(_) if work.hands_off && slot.resource.hold().unit().is_some() => {
                     (slot.state, slot.is_manual) = (ResourceState::Starting, true);
                     slot.health.await_first_check(now + slot.open_timeout());
                 }
@@ -141,7 +141,7 @@ impl Supervisor {
         let Some(work) = &self.work else { return };
         let why = |slot: &Slot| {
             let late = format!("it was not up within {}", slot.start_timeout());
-            match slot.resource.kind.hold().starting() {
+            match slot.resource.hold().starting() {
                 Some(what) => format!("{late}: {what}"),
                 None => late,
             }
@@ -230,7 +230,7 @@ impl Supervisor {
         let Some(slot) = work.slots.iter_mut().find(|s| s.resource.name == *name) else { return };
         let name = slot.resource.label();
         let soon = slot.restarts.stable_at().is_some_and(|at| now < at);
-        let is_program = matches!(slot.resource.kind.hold(), Hold::Program(_));
+        let is_program = matches!(slot.resource.hold(), Hold::Program(_));
         let remedy = match ended.remedy(soon) {
             Some(remedy) if is_program => format!("; {remedy}"),
             Some(_) | None => String::new(),

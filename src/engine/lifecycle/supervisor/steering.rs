@@ -37,7 +37,7 @@ impl Work {
     /// Whether all resources are up, apart from those that only direct clients.
     pub(super) fn is_serving(&self) -> bool {
         let serves = |slot: &Slot| slot.is_up() && !slot.health.is_unhealthy;
-        self.slots.iter().all(|slot| serves(slot) || slot.resource.kind.spec().steering().is_some())
+        self.slots.iter().all(|slot| serves(slot) || slot.resource.steering().is_some())
     }
 
     /// The position of an advertisement that attracts clients although they cannot be served.

@@ -27,6 +27,7 @@ fn resource(text: &str, kind: Kind) -> Resource {
         on: On::Owner,
         start_timeout: Millis(1000),
         stop_timeout: Millis(1000),
+        options: Default::default(),
         check: None,
         kind,
     }

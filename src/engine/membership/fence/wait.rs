@@ -62,7 +62,7 @@ impl State {
             && self.was_unenforced.get(&package.name) == Some(&entry.last_token)
             && package.unenforced().is_none();
         let needs_time = |resource: &&Resource| {
-            matches!(resource.kind.hold(), Hold::Verbs(_) | Hold::Unit(_))
+            matches!(resource.hold(), Hold::Verbs(_) | Hold::Unit(_))
                 && !resource.is_unfenced()
                 && package.guarantee(resource) != Guarantee::Harmless
                 && (is_withdrawn || uncontained.contains(&&resource.name))

@@ -70,8 +70,8 @@ fn is_up(report: &PhaseReport) -> bool {
 }
 
 fn tracked_addresses(entry: &PackageEntry) -> impl Iterator<Item = IpAddr> {
-    let resources = entry.definition.resources.iter().filter(|resource| !resource.kind.disables_tickles());
-    resources.filter_map(|resource| Some(resource.kind.hold().address()?.address))
+    let resources = entry.definition.resources.iter().filter(|resource| !resource.options.ip.no_tickle);
+    resources.filter_map(|resource| Some(resource.hold().address()?.address))
 }
 
 /// The open connections of some addresses, up to [`CONNECTIONS_MAX`].

@@ -66,7 +66,7 @@ impl State {
         entry: &'s PackageEntry,
     ) -> impl Iterator<Item = (&'s HookFailure, &'s Resource)> {
         self.stored_hook_failures(&entry.definition.name).iter().filter_map(|failure| {
-            let mut with_hooks = entry.definition.resources.iter().filter(|resource| resource.kind.hooks().is_some());
+            let mut with_hooks = entry.definition.resources.iter().filter(|resource| resource.hooks().is_some());
             Some((failure, with_hooks.find(|resource| resource.name == failure.result.resource)?))
         })
     }

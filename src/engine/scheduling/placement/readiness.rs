@@ -163,7 +163,7 @@ pub(crate) fn verdicts(state: &State) -> Vec<ReadinessView> {
 
 /// Whether the current service is healthy on the node, and a takeover would only direct the clients to it.
 fn runs_whole_service(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
-    let directs_clients = |it: &Resource| it.kind.hold().address().is_some() || it.kind.spec().steering().is_some();
+    let directs_clients = |it: &Resource| it.hold().address().is_some() || it.steering().is_some();
     entry.definition.resources.iter().all(|resource| resource.on == On::EveryNode || directs_clients(resource))
         && everywhere::condition(entry, node) == Some(LocalHealth::Well)
         && !everywhere::awaits_update(state, entry, node)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use super::Group;
+use crate::engine::replication::Group;
 use crate::engine::{Feature, NodeId};
 use crate::package::problem::shell_quoted;
 
@@ -49,7 +49,7 @@ pub(crate) struct FileDifferences {
 
 impl<'s> Group<'s> {
     /// None for the primary, and if the configuration is in the data directory.
-    pub(super) fn compare_files(self, node: NodeId) -> Option<FileComparison> {
+    pub(in crate::engine::replication) fn compare_files(self, node: NodeId) -> Option<FileComparison> {
         self.database()?.config()?;
         let primary = self.primary()?.node;
         if node == primary {

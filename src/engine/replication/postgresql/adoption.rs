@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Content, CopyId, Group, SyncState};
 use crate::engine::everywhere::resources_on;
+use crate::engine::replication::{Content, CopyId, Group, SyncState};
 use crate::engine::state::Desired;
 use crate::engine::{Feature, NodeId};
 use crate::package::kind::PostgresqlResource;
@@ -61,7 +61,7 @@ impl Group<'_> {
     }
 
     /// Whether the node has data of the package's database that could be adopted as a standby.
-    pub(super) fn may_be_standby(self, node: NodeId) -> bool {
+    pub(in crate::engine::replication) fn may_be_standby(self, node: NodeId) -> bool {
         self.state.supports(Feature::StandbyAdoption)
             && !self.is_follower(node)
             && matches!(self.content(node), Content::Data { dataset, .. } if self.stored.dataset == Some(dataset))

@@ -3,13 +3,18 @@
 //! Redis copies are asynchronous, so the log cannot say which of them has every write. Instead, each copy reports its replication
 //! offset once that can no longer change: when it has been demoted, or when it has no primary to follow.
 
+pub(super) mod completeness;
+pub(super) mod takeover;
+
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::view::byte_count;
-use super::{Content, CopyId, Gap, Group, Replica, Role, ServerSearch, SyncState, Warning, client_addresses};
+use super::{
+    Content, CopyId, Details, Gap, Group, Guidance, Replica, Role, ServerSearch, SyncState, Warning, client_addresses,
+};
 use crate::engine::{LogIndex, NodeId};
 use crate::package::kind::{RedisResource, Replicated};
 
@@ -129,9 +134,25 @@ pub(crate) struct RedisGuidance {
     pub running_server: ServerSearch,
 }
 
+impl Details {
+    /// Whether the copy reports a final offset when it is demoted.
+    pub(crate) fn has_offset(&self) -> bool {
+        self.redis.is_some()
+    }
+}
+
+impl Guidance {
+    /// Tells a controller that takes over a running server which one that is.
+    pub(crate) fn set_running_server(&mut self, search: ServerSearch) {
+        if let Some(redis) = &mut self.redis {
+            redis.running_server = search;
+        }
+    }
+}
+
 impl<'s> Group<'s> {
-    pub(crate) fn redis(self) -> Option<&'s RedisResource> {
-        match self.entry.definition.replicated()?.1 {
+    fn redis(self) -> Option<&'s RedisResource> {
+        match self.service {
             Replicated::Redis(redis) => Some(redis),
             Replicated::Postgresql(_) | Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => None,
         }
@@ -301,6 +322,13 @@ impl<'s> Group<'s> {
         let address = self.details(node)?.redis?.unbound?;
         self.runs_copy(node)
             .then(|| format!("Redis does not listen on {address}; add `bind * -::*` to its file, and restart it"))
+    }
+
+    /// Why the primary could not hand over its writes in a switchover.
+    pub(super) fn handover_obstacle(self, primary: NodeId) -> Option<String> {
+        let is_stuck = self.redis().is_some() && self.details(primary)?.is_stuck;
+        let name = self.state.name_of(primary);
+        is_stuck.then(|| format!("Redis on {name} accepts no commands, so its writes cannot be handed over"))
     }
 
     pub(super) fn save_warning(self, node: NodeId) -> Option<Warning> {

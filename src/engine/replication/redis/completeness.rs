@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, CopyId, Group, Positions, Role, SyncState, Warning};
 use crate::engine::placement::{no_link, no_ping};
+use crate::engine::replication::{Change, CopyId, Group, Positions, Role, SyncState, Warning};
 use crate::engine::state::Eligibility;
 use crate::engine::{Feature, LogIndex, NodeId, VoterTime};
 
@@ -45,7 +45,7 @@ impl Gap {
 
 /// What a primary's readings have shown of its replicas.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Acknowledgements {
+pub(in crate::engine::replication) struct Acknowledgements {
     replicas: BTreeMap<CopyId, Pursuit>,
     /// The number and the time of the latest reading.
     latest: Option<(u64, VoterTime)>,
@@ -68,7 +68,13 @@ impl Pursuit {
 
 impl Acknowledgements {
     /// Evaluates the reading with this number, unless it is known.
-    pub(super) fn record(&mut self, group: Group<'_>, reading: u64, positions: &Positions, now: VoterTime) {
+    pub(in crate::engine::replication) fn record(
+        &mut self,
+        group: Group<'_>,
+        reading: u64,
+        positions: &Positions,
+        now: VoterTime,
+    ) {
         let elapsed = match self.latest {
             Some((latest, _)) if latest == reading => return,
             Some((_, at)) => now.since(at).min(READING_INTERVAL_MAX),
@@ -92,7 +98,7 @@ impl Acknowledgements {
     }
 
     /// The entry that is due for the replica on `node`.
-    pub(super) fn change(&self, group: Group<'_>, node: NodeId) -> Option<Change> {
+    pub(in crate::engine::replication) fn change(&self, group: Group<'_>, node: NodeId) -> Option<Change> {
         let copy = group.content(node).id()?;
         let pursuit = *self.replicas.get(&copy)?;
         if group.copy(node).state != SyncState::Stale {
@@ -123,7 +129,7 @@ impl Group<'_> {
     }
 
     /// Whether the running primary decides which replicas are complete.
-    pub(super) fn tracks_replicas(self) -> bool {
+    pub(in crate::engine::replication) fn tracks_replicas(self) -> bool {
         self.is_durable() && self.primary().is_some_and(|claim| self.appends(claim.node).is_some())
     }
 
@@ -132,7 +138,7 @@ impl Group<'_> {
         self.details(node)?.redis?.appends
     }
 
-    pub(super) fn gap(self, node: NodeId) -> Option<Gap> {
+    pub(in crate::engine::replication) fn gap(self, node: NodeId) -> Option<Gap> {
         self.details(node)?.redis?.gap
     }
 
@@ -142,13 +148,13 @@ impl Group<'_> {
     }
 
     /// R22. An operator's seed overrides it. The text follows the node's name.
-    pub(super) fn gap_refusal(self, node: NodeId) -> Option<String> {
+    pub(in crate::engine::replication) fn gap_refusal(self, node: NodeId) -> Option<String> {
         self.stored.claim?;
         Some(self.gap(node)?.describe().to_owned())
     }
 
     /// R23: why a copy that has restarted after a crash does not succeed a primary with an append-only file.
-    pub(super) fn recovery_refusal(self, node: NodeId) -> Option<String> {
+    pub(in crate::engine::replication) fn recovery_refusal(self, node: NodeId) -> Option<String> {
         let why = if !self.was_last_primary(node) {
             "has restarted, and may lack writes"
         } else if self.intact_rivals(node).any(|other| !self.is_recovered(other) && self.may_resume(other)) {
@@ -168,13 +174,13 @@ impl Group<'_> {
     }
 
     /// The last primary, if `node` has restarted too, and may have stopped before that primary's last writes (R23).
-    pub(super) fn possibly_newer_primary(self, node: NodeId) -> Option<NodeId> {
+    pub(in crate::engine::replication) fn possibly_newer_primary(self, node: NodeId) -> Option<NodeId> {
         let primary = self.stored.claim?.node;
         (primary != node && self.history().is_durable && self.is_recovered(node)).then_some(primary)
     }
 
     /// R23: why a replica that has restarted after a graceful stop does not succeed a primary that has crashed.
-    pub(super) fn older_files_refusal(self, node: NodeId) -> Option<String> {
+    pub(in crate::engine::replication) fn older_files_refusal(self, node: NodeId) -> Option<String> {
         let primary = self.possibly_newer_primary(node)?;
         let has_returned = self.is_up(primary) && self.is_replaced(primary, self.content(primary));
         (has_returned && self.is_recovered(primary))
@@ -182,7 +188,7 @@ impl Group<'_> {
     }
 
     /// R22: why a replica does not succeed a healthy primary that has stopped with more. It has had the time to catch up.
-    pub(super) fn handover_refusal(self, node: NodeId) -> Option<String> {
+    pub(in crate::engine::replication) fn handover_refusal(self, node: NodeId) -> Option<String> {
         let primary = self.stored.claim?.node;
         if !self.history().is_durable || !self.is_ahead(primary, node) || self.has_failed(primary) {
             return None;
@@ -230,7 +236,7 @@ impl Group<'_> {
     }
 
     /// A gap that does not close without an operator.
-    pub(super) fn gap_warning(self, node: NodeId) -> Option<Warning> {
+    pub(in crate::engine::replication) fn gap_warning(self, node: NodeId) -> Option<Warning> {
         if self.gap(node)? != Gap::SkippedCommand {
             return None;
         }
@@ -239,7 +245,7 @@ impl Group<'_> {
     }
 
     /// Explains a server that was started before the upgrade, or as a cache.
-    pub(super) fn unprotected_warning(self, node: NodeId) -> Option<Warning> {
+    pub(in crate::engine::replication) fn unprotected_warning(self, node: NodeId) -> Option<Warning> {
         if !self.is_durable() || self.reported_role(node) == Role::Stopped || self.appends(node).is_some() {
             return None;
         }
