@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pkgctl::engine::event::Timeline;
-use pkgctl::engine::planner::{Agreement, Observations, plan};
-use pkgctl::engine::state::{
+use pkgctl::engine::model::state::{
     Cluster, Desired, Eligibility, Node, Ownership, PackageEntry, Phase, PhaseReport, Session, State, VoterLife,
 };
+use pkgctl::engine::reporting::event::Timeline;
+use pkgctl::engine::scheduling::planner::{Agreement, Observations, plan};
 use pkgctl::engine::{
     ClusterId, Command, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
@@ -102,7 +102,9 @@ fn cluster(nodes: usize, packages: usize) -> State {
     let needs: Vec<(PackageName, PackageName)> = state
         .packages
         .values()
-        .flat_map(|entry| entry.definition.wishes.bases().map(|base| (base.clone(), entry.definition.name.clone())))
+        .flat_map(|entry| {
+            entry.definition.constraints.bases().map(|base| (base.clone(), entry.definition.name.clone()))
+        })
         .collect();
     for (base, dependent) in needs {
         state.packages.get_mut(&base).expect("it is there").needed_by.insert(dependent);
@@ -115,7 +117,7 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
     let first = if at % 10 == 2 { at - 1 } else { at };
     let nodes: Vec<NodeName> = (0..LISTED).map(|next| name((first * 7 + next * 11) % nodes)).collect();
     let near = |kind: usize| if at % 10 == kind { vec![package_name(at - 1)] } else { Vec::new() };
-    let wishes = Constraints {
+    let constraints = Constraints {
         placement: [Preference::Listed, Preference::Fewest, Preference::Free][at % 3],
         priority: i32::try_from(at % 5).expect("it is small"),
         needs: [("memory".to_owned(), 4)].into(),
@@ -130,7 +132,7 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
             name: package_name(at),
             description: String::new(),
             nodes,
-            wishes,
+            constraints,
             resources: Vec::new(),
         },
         revision: LogIndex(1),
@@ -153,7 +155,8 @@ fn settle(state: &mut State) {
         let decisions = plan(state, &Observations { wall: NOW, ..Observations::default() }).decisions;
         let mut any = false;
         for decision in decisions {
-            let pkgctl::engine::planner::Step::Propose(Command::Assign { package, session, why, .. }) = decision.step
+            let pkgctl::engine::scheduling::planner::Step::Propose(Command::Assign { package, session, why, .. }) =
+                decision.step
             else {
                 continue;
             };

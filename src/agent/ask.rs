@@ -8,12 +8,12 @@ use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::two_node::GatewayTest;
 use crate::api::types::{LogPart, LogWindow};
-use crate::engine::drift::FileTree;
-use crate::engine::fence::FenceAction;
-use crate::engine::fence::call::{FenceAsk, FenceSaid};
-use crate::engine::level::ProgramVersion;
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::fence::call::{CommandOutcome, FenceAsk};
+use crate::engine::membership::tuning::NodeMeasurement;
+use crate::engine::model::level::ProgramVersion;
 use crate::engine::replication::{Adoption, CopyId, Lineage};
-use crate::engine::tuning::NodeMeasurement;
+use crate::engine::reporting::drift::FileTree;
 use crate::engine::{LogIndex, NodeId};
 use crate::package::{Examination, Millis, Package, PackageName, ResourceName};
 use crate::raft::RaftStatus;
@@ -98,7 +98,7 @@ pub enum AgentResponse {
     /// The node's pkgctl version.
     Program(ProgramVersion),
     /// The result of running a fence agent.
-    Fence(FenceSaid),
+    Fence(CommandOutcome),
     /// The result of checking a package's prerequisites.
     Examined(Examination),
     /// The node's report for `pkgctl doctor`.

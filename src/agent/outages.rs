@@ -10,8 +10,8 @@ use super::Agent;
 use super::keeper::ObservedLoss;
 use super::platform::Platform;
 use crate::api::backend::Backend;
-use crate::engine::marker::Author;
-use crate::engine::outage::OutageDetector;
+use crate::engine::reporting::marker::Author;
+use crate::engine::reporting::outage::OutageDetector;
 use crate::engine::{Command, Feature};
 
 const DETECT_EVERY: Duration = Duration::from_secs(1);

@@ -11,23 +11,23 @@ use crate::api::local::LocalFacts;
 use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
-use crate::engine::drift::FileTree;
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::links::{Path, PathState};
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::model::state::DatagramKey;
+use crate::engine::network::links::{Path, PathState};
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
-use crate::engine::scan::{EventStream, Scan};
-use crate::engine::state::DatagramKey;
+use crate::engine::reporting::drift::FileTree;
+use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
 use crate::keeper_protocol::Configuration;
 use crate::package::ResourceName;
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
-use crate::package::{Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question};
+use crate::package::{CheckMethod, Examination, IpResource, Millis, Need, NodeName, NodeProblem, Package, PackageName};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
-use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
+use crate::resource::{Credentials, OperationError, ProgramSpec, Ran};
 
 /// A node and its session.
 pub type SessionRecord = (ClusterId, NodeId, SessionId);
@@ -73,7 +73,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     fn datagram_key(&self) -> DatagramKey;
 
     /// Looks up and caches a user, so that [`Platform::credentials`] can answer without blocking.
-    fn resolve_user(&self, _user: &str, _within: Duration) -> impl Future<Output = Result<(), Trouble>> + Send {
+    fn resolve_user(&self, _user: &str, _within: Duration) -> impl Future<Output = Result<(), OperationError>> + Send {
         async { Ok(()) }
     }
 
@@ -81,7 +81,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// There is no such user on this host.
-    fn credentials(&self, user: &str) -> Result<Credentials, Trouble>;
+    fn credentials(&self, user: &str) -> Result<Credentials, OperationError>;
 
     /// The environment variables of a user that has been resolved, such as `HOME`. Must not block.
     fn user_variables(&self, _user: &str) -> BTreeMap<String, String> {
@@ -142,12 +142,12 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _input: String,
         _within: Duration,
         _whole: bool,
-    ) -> impl Future<Output = FenceSaid> + Send {
-        async { FenceSaid::Absent }
+    ) -> impl Future<Output = CommandOutcome> + Send {
+        async { CommandOutcome::Absent }
     }
 
     /// Runs a TCP or HTTP health check from this node. The error describes what was observed.
-    fn ask(&self, _question: Question, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
+    fn ask(&self, _question: CheckMethod, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
 
@@ -165,10 +165,10 @@ pub trait Platform: Clone + Send + Sync + 'static {
     fn unit_up(
         &self,
         _unit: String,
-        _leash: impl Future<Output = Result<(), Trouble>> + Send,
+        _leash: impl Future<Output = Result<(), OperationError>> + Send,
         _within: Duration,
-    ) -> impl Future<Output = Result<String, Trouble>> + Send {
-        async { Err(Trouble::Failed("systemd is not available on this node".to_owned())) }
+    ) -> impl Future<Output = Result<String, OperationError>> + Send {
+        async { Err(OperationError::Failed("systemd is not available on this node".to_owned())) }
     }
 
     /// Writes the settings for the next start of a container's unit. `context` has its environment and log file.
@@ -217,7 +217,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         &self,
         _command: &ProgramSpec,
         _within: Duration,
-    ) -> impl Future<Output = Option<Result<Ran, Trouble>>> + Send {
+    ) -> impl Future<Output = Option<Result<Ran, OperationError>>> + Send {
         async { None }
     }
 
@@ -226,8 +226,8 @@ pub trait Platform: Clone + Send + Sync + 'static {
         &self,
         _command: &ProgramSpec,
         _within: Duration,
-    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
-        async { Err(Trouble::Failed("commands on the host are not supported".to_owned())) }
+    ) -> impl Future<Output = Result<Ran, OperationError>> + Send {
+        async { Err(OperationError::Failed("commands on the host are not supported".to_owned())) }
     }
 
     /// Ends the hooks of a resource that are still running. Returns whether there were any.
@@ -347,7 +347,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
     }
 
     /// Why a start would certainly fail for lack of `need`. Unlike [`Platform::examine`], it runs no programs.
-    fn start_blocker(&self, _need: Need) -> impl Future<Output = Option<Finding>> + Send {
+    fn start_blocker(&self, _need: Need) -> impl Future<Output = Option<NodeProblem>> + Send {
         async { None }
     }
 

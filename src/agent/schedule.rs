@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::time::Duration;
 
-use crate::engine::changed::Changed;
+use crate::engine::model::changed::Changed;
 use crate::engine::{NodeId, VoterTime};
 use crate::package::PackageName;
 

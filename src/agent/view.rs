@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::keeper::ObservedLoss;
 use crate::api::local::{LivePackage, Local};
-use crate::engine::planner::Note;
+use crate::engine::scheduling::planner::Note;
 use crate::engine::{SessionId, VoterTime};
 
 #[derive(Clone, Debug, Default)]

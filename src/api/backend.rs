@@ -12,14 +12,14 @@ use super::types::journal::{JournalPart, JournalWindow};
 use super::types::operations::Namespace;
 use super::types::two_node::GatewayTest;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
-use crate::engine::drift::FileReport;
-use crate::engine::fence::FenceAction;
-use crate::engine::fence::call::{FenceAsk, FenceSaid};
+use crate::engine::access::redact::Redactor;
 use crate::engine::kv::Range;
-use crate::engine::planner::Note;
-use crate::engine::redact::Redactor;
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::fence::call::{CommandOutcome, FenceAsk};
 use crate::engine::replication::{Adoption, CopyId, Lineage};
-use crate::engine::scan::{EventStream, Scan};
+use crate::engine::reporting::drift::FileReport;
+use crate::engine::reporting::scan::{EventStream, Scan};
+use crate::engine::scheduling::planner::Note;
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};
 use crate::raft::{RaftStatus, Watch};
@@ -71,7 +71,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<(LogIndex, Reply), BackendError>> + Send;
 
     /// Runs a fence agent on a member, with an action that does not power off any machine.
-    fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> impl Future<Output = FenceSaid> + Send;
+    fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> impl Future<Output = CommandOutcome> + Send;
 
     /// Queries every node in the package's list for unmet requirements.
     fn examine(&self, package: Package) -> impl Future<Output = Vec<Examined>> + Send;

@@ -3,7 +3,7 @@
 use prometheus_client::metrics::family::{Family, MetricConstructor};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use crate::engine::incident::{Incident, IncidentKind};
+use crate::engine::reporting::incident::{Incident, IncidentKind};
 
 /// Metrics collected since the agent started.
 #[derive(Clone, Debug)]

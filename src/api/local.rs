@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::types::health::Finding;
-use crate::engine::placement::Barred;
-use crate::engine::state::ResourceReport;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::model::state::ResourceReport;
+use crate::engine::reporting::view::{PackageView, StateWord};
+use crate::engine::scheduling::placement::ExcludedNodes;
 use crate::engine::{NodeId, SessionId};
 use crate::keeper_protocol::LeaseView;
 use crate::package::{Millis, NodeName, PackageName};
@@ -46,8 +46,8 @@ impl Local {
     }
 
     /// Sessions that must not be assigned packages, as far as this node knows.
-    pub fn barred(&self) -> Barred {
-        Barred::new(self.newest, &self.arriving, &self.unleased, &self.silent)
+    pub fn barred(&self) -> ExcludedNodes {
+        ExcludedNodes::new(self.newest, &self.arriving, &self.unleased, &self.silent)
     }
 }
 
@@ -76,7 +76,7 @@ impl LocalFacts {
     pub(crate) fn correct(&self, node: &NodeName, mut view: PackageView) -> PackageView {
         let is_running = view.state == StateWord::Running;
         if self.is_keeper_lost && (is_running || view.still_serving) && view.owner.as_ref() == Some(node) {
-            view.unreached = is_running;
+            view.cannot_serve = is_running;
             view.still_serving = false;
             view.reason =
                 format!("{node} cannot serve clients: its keeper does not respond, and its lease has expired");

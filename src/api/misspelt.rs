@@ -1,7 +1,7 @@
 //! Suggests the package or node that a misspelt name stands for.
 
-use crate::engine::operator::Grant;
-use crate::engine::state::State;
+use crate::engine::access::operator::Grant;
+use crate::engine::model::state::State;
 
 /// A name in a refused request that may be misspelt.
 #[derive(Clone, Debug)]

@@ -12,6 +12,7 @@
 pub mod backend;
 pub mod failure;
 pub mod figures;
+mod health;
 pub mod local;
 pub(crate) mod misspelt;
 pub(crate) mod route;

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use axum::http::Method;
 use axum::routing::MethodFilter;
 
-use crate::engine::operator::Role;
+use crate::engine::access::operator::Role;
 use crate::net::http::Call;
 
 /// The beginning of every path, except those that other programs dictate.

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod credentials;
 pub mod diagnostics;
+mod finding_kind;
 pub mod health;
 pub mod journal;
 pub(crate) mod keep_running;
@@ -20,19 +21,19 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use super::local::{LivePackage, Local};
-use crate::engine::command::StopScope;
-use crate::engine::event::Event;
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::fence::{FenceAction, FenceDevice, Fencing};
-use crate::engine::log_times::Stretch;
-use crate::engine::maintenance::{Directive, Scope};
-use crate::engine::operator::{ClientName, Grant, Operator};
-use crate::engine::standalone::Standalone;
-use crate::engine::state::Watchdog;
-use crate::engine::tuning::NodeMeasurement;
-use crate::engine::view::PackageView;
+use crate::engine::access::operator::{ClientName, Grant, Operator};
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::membership::fence::{FenceAction, FenceDevice, Fencing};
+use crate::engine::membership::standalone::Standalone;
+use crate::engine::membership::tuning::NodeMeasurement;
+use crate::engine::model::command::StopScope;
+use crate::engine::model::state::Watchdog;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::log_times::Stretch;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::maintenance::{Directive, Scope};
 use crate::engine::{ClusterId, Level, LogIndex, NodeId, Profile, Reply, SessionId, Token, WallMillis};
-use crate::package::{Advice, ClusterName, Finding, Millis, NodeName, Package, PackageName};
+use crate::package::{Advice, ClusterName, Millis, NodeName, NodeProblem, Package, PackageName};
 
 /// `GET /v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -358,9 +359,9 @@ pub struct FenceTest {
     /// The member that ran the fence agent.
     pub from: NodeName,
     /// The result of the `monitor` action.
-    pub monitor: FenceSaid,
+    pub monitor: CommandOutcome,
     /// The result of the `status` action.
-    pub status: FenceSaid,
+    pub status: CommandOutcome,
     /// How long the status query took.
     pub status_ms: Option<u64>,
 }
@@ -394,7 +395,7 @@ pub struct Examined {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stranger: bool,
     /// Unmet requirements, in the order of the package file.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<NodeProblem>,
     /// Timings that the resources on this node recommend where the package file specifies none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<Advice>,

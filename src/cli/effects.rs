@@ -10,10 +10,10 @@ use crate::api::route::Route;
 use crate::api::routes::WithEffects;
 use crate::api::types::{PackageDetail, Status};
 use crate::engine::LogIndex;
-use crate::engine::forecast::Forecast;
-use crate::engine::outcome::node::{not_empty, why_left};
-use crate::engine::outcome::switchover::{self, restarted, stopped};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::outcome::node::{not_empty, why_left};
+use crate::engine::reporting::outcome::switchover::{self, restarted, stopped};
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::forecast::Forecast;
 use crate::package::{NodeName, PackageName};
 
 /// Follows every affected package, even after one has missed its goal. `since` precedes all of the restarts.

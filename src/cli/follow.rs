@@ -11,9 +11,9 @@ use super::print::Out;
 use crate::api::route::Route;
 use crate::api::types::{PackageDetail, Progress};
 use crate::engine::LogIndex;
-use crate::engine::event::Event;
-use crate::engine::outcome::{Outcome, UNSERVED_GRACE, progress};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::outcome::{Outcome, UNSERVED_GRACE, progress};
+use crate::engine::reporting::view::PackageView;
 use crate::package::{Package, PackageName};
 
 /// Added to a package's start and stop timeouts when waiting for a goal.

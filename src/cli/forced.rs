@@ -7,10 +7,10 @@ use super::exit::Failed;
 use super::follow::follow_events;
 use super::print::Out;
 use crate::engine::LogIndex;
-use crate::engine::event::Event;
-use crate::engine::outcome::Outcome;
-use crate::engine::outcome::side_effects::{ForcedStop, SideEffect, SideEffects};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::outcome::Outcome;
+use crate::engine::reporting::outcome::side_effects::{ForcedStop, SideEffect, SideEffects};
+use crate::engine::reporting::view::PackageView;
 use crate::package::PackageName;
 
 /// The forced stops seen by one command.

@@ -5,9 +5,9 @@ use super::client::Client;
 use super::print::Out;
 use crate::api::route::Route;
 use crate::api::types::PackageDetail;
-use crate::engine::event::{Event, EventKind, StepEnd};
-use crate::engine::output::plain_text;
-use crate::engine::package_log::{format_timestamp, own_timestamp, timestamp};
+use crate::engine::reporting::event::{Event, EventKind, StepEnd};
+use crate::engine::reporting::output::plain_text;
+use crate::engine::reporting::package_log::{format_timestamp, own_timestamp, timestamp};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 

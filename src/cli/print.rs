@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::changed;
 use super::exit::Failed;
 use crate::engine::WallMillis;
-use crate::engine::view::StateWord;
+use crate::engine::reporting::view::StateWord;
 use crate::table::print_table;
 pub use crate::table::readable;
 

@@ -6,7 +6,7 @@ use std::fmt;
 use toml::de::DeValue;
 use url::Url;
 
-use crate::engine::notice::{Choice, EVENTS, Severity, TARGETS_MAX};
+use crate::engine::reporting::notice::{Choice, EVENTS, Severity, TARGETS_MAX};
 use crate::package::PackageName;
 use crate::package::file::suggest::choice;
 use crate::package::file::{At, Diagnostics, Keys};

@@ -12,8 +12,8 @@ use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::{Backend, BackendError};
 use crate::api::routes::token_command;
-use crate::engine::command::{INTRODUCED_TOKENS_MAX, NewNode};
-use crate::engine::state::Cluster;
+use crate::engine::model::command::{INTRODUCED_TOKENS_MAX, NewNode};
+use crate::engine::model::state::Cluster;
 use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::host::clock::wall_now;
 use crate::net::datagram::Keys;
@@ -161,7 +161,7 @@ impl<P: Platform> JoinService for Admission<P> {
         let authority = Authority::of(&cluster);
         let certificate = authority.and_then(|authority| authority.sign(&ask.csr, node, &ask.name));
         let members = self.agent.read(|state| {
-            let member = |(id, n): (&NodeId, &crate::engine::state::Node)| Member {
+            let member = |(id, n): (&NodeId, &crate::engine::model::state::Node)| Member {
                 id: *id,
                 name: n.name.clone(),
                 address: n.address,

@@ -1,4 +1,4 @@
-//! This node's part in a rotation of the CA (`engine::credentials`). At its turn, the node stores the identity that the stage
+//! This node's part in a rotation of the CA (`engine::access::credentials`). At its turn, the node stores the identity that the stage
 //! requires and restarts its agent, which also closes every connection that the previous identity has authenticated. It confirms
 //! the stage once it runs with that identity. After a crash, it therefore continues from whichever identity is on its disk.
 
@@ -15,9 +15,9 @@ use crate::agent::Agent;
 use crate::api::backend::Backend;
 use crate::blocking;
 use crate::config::Places;
-use crate::engine::credentials::CredentialChange;
-use crate::engine::marker::Author;
-use crate::engine::state::Cluster;
+use crate::engine::access::credentials::CredentialChange;
+use crate::engine::model::state::Cluster;
+use crate::engine::reporting::marker::Author;
 use crate::engine::{Command, LogIndex, NodeId, State};
 use crate::net::identity::credentials::{fingerprint, fingerprint_pem};
 use crate::net::identity::files::IdentityFiles;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tracing::Level;
 
-use crate::engine::event::Event;
-use crate::engine::notice::Severity;
-use crate::engine::output::plain_text;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::output::plain_text;
 use crate::package::{NodeName, PackageName};
 
 /// A failover of many packages is logged in bursts of this size, which fit in the log's queue.

@@ -10,7 +10,7 @@ use super::tasks::Tasks;
 use super::warnings::Topic;
 use crate::agent::Agent;
 use crate::blocking;
-use crate::engine::links::{Path, PathState};
+use crate::engine::network::links::{Path, PathState};
 use crate::host::netlink::egress;
 use crate::net::link_probe::LinkProber;
 use crate::net::listener::Listener;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::engine::log_times::{Record, index_path};
-use crate::engine::package_log::{ROTATED_COPIES, time_of};
+use crate::engine::reporting::log_times::{Record, index_path};
+use crate::engine::reporting::package_log::{ROTATED_COPIES, time_of};
 use crate::host::clock::wall_now;
 use crate::host::own_files;
 use crate::host::timed_log::{LockedIndex, TimedLog, existing_index, remove_index};
@@ -151,7 +151,7 @@ mod tests {
     use crate::api::routes::read_log;
     use crate::api::types::LogWindow;
     use crate::engine::WallMillis;
-    use crate::engine::log_times::timed_lines;
+    use crate::engine::reporting::log_times::timed_lines;
 
     fn read(dir: &Path, name: &str) -> String {
         fs::read_to_string(dir.join(name)).unwrap_or_default()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use prometheus_client::metrics::histogram::Histogram;
 
 use crate::blocking;
-use crate::engine::tuning::all_but_the_slowest;
+use crate::engine::membership::tuning::all_but_the_slowest;
 use crate::host::clock::Clock;
 use crate::host::own_files;
 use crate::host::stalls::{CoreWatch, TICK};

@@ -32,10 +32,10 @@ use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
 use crate::api::types::NotifyOutcome;
 use crate::config::notify::Target;
-use crate::engine::command::Command;
-use crate::engine::marker::Author;
-use crate::engine::notice::{Alert, Notice, Outbox, Severity};
-use crate::engine::scan::Scan;
+use crate::engine::model::command::Command;
+use crate::engine::reporting::marker::Author;
+use crate::engine::reporting::notice::{Alert, Notice, Outbox, Severity};
+use crate::engine::reporting::scan::Scan;
 use crate::engine::{Feature, LogIndex, Reply, State, WallMillis};
 use crate::package::NodeName;
 
@@ -155,7 +155,7 @@ async fn next(agent: &Agent<HostPlatform>, target: &Target, outbox: &mut Outbox)
 }
 
 async fn record_progress(agent: &Agent<HostPlatform>, target: &Target, up_to: LogIndex, lost: Option<String>) {
-    let command = Command::SayTold { target: target.name.clone(), up_to, lost };
+    let command = Command::ReportDelivery { target: target.name.clone(), up_to, lost };
     let by = Author::Notifier.on(agent.node_name());
     let why = match agent.submit(command, by).await {
         Ok((_, Reply::Rejected(rejected))) => rejected.to_string(),

@@ -29,8 +29,8 @@ use crate::api::types::credentials::Erased;
 use crate::api::types::{
     InitRequest, JoinRequest, Joined, MEMBER_UNREACHABLE, NOT_JOINED, Progress, RemovedNode, Status, TOKEN_REFUSED,
 };
-use crate::engine::command::{Entry, NewNode};
-use crate::engine::state::Cluster;
+use crate::engine::model::command::{Entry, NewNode};
+use crate::engine::model::state::Cluster;
 use crate::engine::{Command, FOUNDER, LogIndex, Rejected};
 use crate::host::clock::wall_now;
 use crate::net::identity::{Authority, Credentials, IdentityDir};
@@ -136,7 +136,7 @@ pub(super) async fn wait(
 }
 
 async fn status(State(passive): State<PassiveNode>) -> Json<Status> {
-    let local = Local { agent_version: crate::engine::level::program_version().to_owned(), ..Local::default() };
+    let local = Local { agent_version: crate::engine::model::level::program_version().to_owned(), ..Local::default() };
     let node = passive.start.name.clone();
     let removed = passive.removed.as_ref().map(|record| RemovedNode {
         cluster: record.cluster,

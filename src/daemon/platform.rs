@@ -28,18 +28,18 @@ use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::config::Places;
 use crate::config::notify::Target;
-use crate::engine::drift::FileTree;
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::links::{Path, PathState};
-use crate::engine::output::quoted;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::model::state::DatagramKey;
+use crate::engine::network::links::{Path, PathState};
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
-use crate::engine::scan::{EventStream, Scan};
-use crate::engine::state::DatagramKey;
+use crate::engine::reporting::drift::FileTree;
+use crate::engine::reporting::output::quoted;
+use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
 use crate::host::block;
 use crate::host::clock::{Clock, wall_now};
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::host::command::{self, Keep};
 use crate::host::containment::HostInspector;
 use crate::host::fence_agent;
 use crate::host::inventory;
@@ -60,11 +60,12 @@ use crate::net::{health, presence, random};
 use crate::package::kind::ContainerResource;
 use crate::package::probe::{Probe, ProbeOutcome};
 use crate::package::{
-    Examination, Finding, IpResource, Millis, Need, NodeName, Package, PackageName, Question, ResourceName, Thing,
+    CheckMethod, Examination, IpResource, Millis, Need, NodeName, NodeProblem, Package, PackageName, ResourceName,
+    Thing,
 };
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::{CopyQuestion, Request};
-use crate::resource::{Credentials, ProgramSpec, Ran, Trouble};
+use crate::resource::{Credentials, OperationError, ProgramSpec, Ran};
 
 /// The state directory of resource commands is writable by root and readable by all.
 const STATE_MODE: u32 = 0o1755;
@@ -159,17 +160,17 @@ impl Platform for HostPlatform {
         random::datagram_key()
     }
 
-    fn credentials(&self, user: &str) -> Result<Credentials, Trouble> {
+    fn credentials(&self, user: &str) -> Result<Credentials, OperationError> {
         let credentials = self.users.get(user).map(|account| account.credentials);
-        credentials.ok_or_else(|| Trouble::Failed(format!("user \"{user}\" has not been looked up yet")))
+        credentials.ok_or_else(|| OperationError::Failed(format!("user \"{user}\" has not been looked up yet")))
     }
 
     fn user_variables(&self, user: &str) -> BTreeMap<String, String> {
         self.users.get(user).map_or_default(|account| account.variables)
     }
 
-    async fn resolve_user(&self, user: &str, within: Duration) -> Result<(), Trouble> {
-        self.users.clone().refresh(user, within).await.map_err(|error| Trouble::Failed(error.to_string()))
+    async fn resolve_user(&self, user: &str, within: Duration) -> Result<(), OperationError> {
+        self.users.clone().refresh(user, within).await.map_err(|error| OperationError::Failed(error.to_string()))
     }
 
     async fn read_secret(&self, path: &str, allow_cached: bool) -> Result<String, String> {
@@ -197,16 +198,16 @@ impl Platform for HostPlatform {
         crate::host::uuid::find(uuid, disks, within).await
     }
 
-    async fn run_fence_agent(&self, agent: String, input: String, within: Duration, whole: bool) -> FenceSaid {
+    async fn run_fence_agent(&self, agent: String, input: String, within: Duration, whole: bool) -> CommandOutcome {
         let keep = if whole { Keep::Beginning } else { Keep::End };
         fence_agent::run(&agent, &input, within, keep).await
     }
 
-    async fn ask(&self, question: Question, within: Duration) -> Result<(), String> {
+    async fn ask(&self, question: CheckMethod, within: Duration) -> Result<(), String> {
         match question {
-            Question::Tcp(address) => health::tcp(address, within).await,
-            Question::Http(page) => health::http(&page, within).await,
-            Question::Request(check) => {
+            CheckMethod::Tcp(address) => health::tcp(address, within).await,
+            CheckMethod::Http(page) => health::http(&page, within).await,
+            CheckMethod::Request(check) => {
                 let mut files = BTreeMap::new();
                 for thing in check.needs() {
                     if let Thing::Secret(path) | Thing::Certificates(path) = thing {
@@ -215,16 +216,16 @@ impl Platform for HostPlatform {
                 }
                 health::request(&check, &files, within).await
             }
-            Question::Command(_) | Question::HostCommand(_) | Question::Own => Ok(()),
+            CheckMethod::Command(_) | CheckMethod::HostCommand(_) | CheckMethod::Own => Ok(()),
         }
     }
 
     async fn unit_up(
         &self,
         unit: String,
-        leash: impl Future<Output = Result<(), Trouble>> + Send,
+        leash: impl Future<Output = Result<(), OperationError>> + Send,
         within: Duration,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         self.services.start(&unit, leash, within).await
     }
 
@@ -261,7 +262,7 @@ impl Platform for HostPlatform {
         Some(self.inspector.as_ref())
     }
 
-    async fn run_on_host(&self, command: &ProgramSpec, within: Duration) -> Option<Result<Ran, Trouble>> {
+    async fn run_on_host(&self, command: &ProgramSpec, within: Duration) -> Option<Result<Ran, OperationError>> {
         let (program, arguments) = command.command.split_first()?;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let outcome = if command.ends_whole {
@@ -273,12 +274,12 @@ impl Platform for HostPlatform {
             CommandOutcome::Ran { code, output } => {
                 Ok(Ran { code: Some(code), how: format!("exit code {code}"), said: quoted(&output) })
             }
-            CommandOutcome::Absent => Err(Trouble::Failed("no such file".to_owned())),
-            CommandOutcome::Failed { why } => Err(Trouble::Failed(why)),
+            CommandOutcome::Absent => Err(OperationError::Failed("no such file".to_owned())),
+            CommandOutcome::Failed { why } => Err(OperationError::Failed(why)),
         })
     }
 
-    async fn run_uncontained(&self, command: &ProgramSpec, within: Duration) -> Result<Ran, Trouble> {
+    async fn run_uncontained(&self, command: &ProgramSpec, within: Duration) -> Result<Ran, OperationError> {
         uncontained::run(command, within, &RunningHooks::new(&self.places.run_dir())).await
     }
 
@@ -375,7 +376,7 @@ impl Platform for HostPlatform {
         needs::probes::run(probe.test.clone(), may_reuse).await
     }
 
-    async fn start_blocker(&self, need: Need) -> Option<Finding> {
+    async fn start_blocker(&self, need: Need) -> Option<NodeProblem> {
         needs::start_blocker(&need).await
     }
 
@@ -497,7 +498,7 @@ impl Platform for HostPlatform {
     }
 
     fn log_line(&self, package: &PackageName, line: &str) {
-        let line = format!("{} pkgctl: {line}\n", crate::engine::package_log::format_timestamp(wall_now()));
+        let line = format!("{} pkgctl: {line}\n", crate::engine::reporting::package_log::format_timestamp(wall_now()));
         self.logs.append(self.places.package_log(package), line);
     }
 }

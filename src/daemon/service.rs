@@ -8,8 +8,8 @@ use tokio::time::sleep;
 use super::platform::HostPlatform;
 use crate::agent::Agent;
 use crate::api::backend::Backend;
-use crate::engine::marker::Author;
-use crate::engine::outage::ServiceDetector;
+use crate::engine::reporting::marker::Author;
+use crate::engine::reporting::outage::ServiceDetector;
 use crate::engine::{Command, Feature, SessionId};
 
 const DETECT_EVERY: Duration = Duration::from_secs(1);

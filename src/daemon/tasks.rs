@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::warnings::{Topic, Warnings};
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 
 const RESTART_DELAY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(60) };
 

@@ -12,7 +12,7 @@ use nix::libc;
 use nix::sys::stat::{major, minor};
 
 use super::clock::boot_now;
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 
 /// How long after boot devices may still appear. Array logins and multipath maps can be slow.
 const DISCOVERY_TIME: Duration = Duration::from_secs(600);

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::time::{BootTime, HolderTime, VoterTime, WallMillis};
+use crate::engine::base::time::{BootTime, HolderTime, VoterTime, WallMillis};
 
 pub use rates::Rates;
 pub use step::{Now, Raw, advance, armed_at};

@@ -21,9 +21,8 @@ use super::killed::CheckRun;
 use super::process::signal_all;
 use super::procfs;
 use crate::blocking;
-/// How a program has ended. A fence agent's outcome is sent between nodes, and gave the type its released name.
-pub(crate) use crate::engine::fence::call::FenceSaid as CommandOutcome;
-use crate::engine::fence::secret::secrets_of;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::membership::fence::secret::secrets_of;
 
 /// How long to read buffered output after the program has exited.
 const DRAIN: Duration = Duration::from_millis(200);
@@ -244,7 +243,7 @@ async fn communicate(
             let said = if output.is_empty() {
                 String::new()
             } else {
-                format!("; output so far: {}", crate::engine::output::quoted(&output))
+                format!("; output so far: {}", crate::engine::reporting::output::quoted(&output))
             };
             CommandOutcome::Failed {
                 why: format!("the command timed out after {}{said}", humantime::format_duration(within)),

@@ -14,8 +14,8 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Places, Scheduling};
-use crate::engine::backoff::Backoff;
-use crate::engine::frame::{self, Frames};
+use crate::engine::base::backoff::Backoff;
+use crate::engine::base::frame::{self, Frames};
 use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
 use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION};
 use crate::package::Millis;
@@ -101,7 +101,8 @@ pub(crate) async fn report_alive(socket: &Path) {
 
 async fn send_once(socket: &Path, frame: &ToKeeper) -> io::Result<(OwnedReadHalf, OwnedWriteHalf)> {
     let (reader, mut writer) = UnixStream::connect(socket).await?.into_split();
-    let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
+    let hello =
+        ToKeeper::Hello { version: VERSION, program: crate::engine::model::level::program_version().to_owned() };
     write(&mut writer, &hello).await?;
     write(&mut writer, frame).await?;
     Ok((reader, writer))
@@ -210,7 +211,8 @@ async fn run_connection(
     events: &Sender<KeeperEvent>,
 ) -> io::Result<()> {
     let (reader, mut writer) = stream.into_split();
-    let hello = ToKeeper::Hello { version: VERSION, program: crate::engine::level::program_version().to_owned() };
+    let hello =
+        ToKeeper::Hello { version: VERSION, program: crate::engine::model::level::program_version().to_owned() };
     write(&mut writer, &hello).await?;
     // Discard requests that were queued for the previous connection.
     while requests.try_recv().is_ok() {}

@@ -8,7 +8,7 @@ use nix::sys::time::TimeSpec;
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
 
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 
 /// Delivers SIGKILL to the process that created it. Children do not inherit the timer, and exec deletes it.
 #[derive(Debug)]

@@ -31,7 +31,7 @@ pub(crate) use self::script::has_lsb_header;
 use super::clock::boot_now;
 use super::containment::preflight;
 use super::{ping, secrets, units};
-use crate::package::{Examination, Finding, Millis, Need, Package, Thing, check, needs};
+use crate::package::{Examination, Millis, Need, NodeProblem, Package, Thing, check, needs};
 
 /// The timeout of each check. The caller waits for all of them.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -78,9 +78,10 @@ async fn examine_in_time(need: &Need) -> Examination {
 async fn examine_need(need: &Need) -> Examination {
     let mut examination = match check_need(need).await {
         Ok(examination) => examination,
-        Err((what, remedy)) => {
-            with_findings(vec![Finding { prevents_start: is_needed_to_start(&need.thing), ..need.lacks(what, remedy) }])
-        }
+        Err((what, remedy)) => with_findings(vec![NodeProblem {
+            prevents_start: is_needed_to_start(&need.thing),
+            ..need.lacks(what, remedy)
+        }]),
     };
     // A script, unit or agent that is missing altogether is certain to fail.
     if let Some(finding) = examination.findings.first_mut()
@@ -144,7 +145,7 @@ async fn examine_secret(need: &Need, path: &str) -> Result<Examination, Problem>
     let content = readable(path).await?;
     let mut findings = Vec::new();
     for (what, remedy) in &secrets::warnings(path, &content).await {
-        findings.push(Finding::warning(need.resource.clone(), need.key, what, remedy));
+        findings.push(NodeProblem::warning(need.resource.clone(), need.key, what, remedy));
     }
     Ok(with_findings(findings))
 }
@@ -152,7 +153,7 @@ async fn examine_secret(need: &Need, path: &str) -> Result<Examination, Problem>
 /// Reports the ID of an available image, which must be the same on all nodes.
 async fn examine_image(need: &Need, name: &str) -> Result<Examination, Problem> {
     match image::id(name).await? {
-        Some(id) => Ok(with_findings(vec![Finding::image(need, &id)])),
+        Some(id) => Ok(with_findings(vec![NodeProblem::image(need, &id)])),
         None => Ok(Examination::default()),
     }
 }
@@ -170,14 +171,14 @@ async fn readable(path: &str) -> Result<String, Problem> {
 }
 
 /// Warns if none of the package's ping targets answers.
-async fn ping_warning(package: &Package) -> Option<Finding> {
+async fn ping_warning(package: &Package) -> Option<NodeProblem> {
     let (resource, targets) = package.ping()?;
     let answers = join_all(targets.iter().map(|target| ping::answers(*target, boot_now().0))).await;
     if answers.contains(&true) {
         return None;
     }
     let remedy = "check this node's network, and that the target answers ICMP echo requests";
-    Some(Finding::warning(resource.name.clone(), "ping", "no address in 'ping' answers", remedy))
+    Some(NodeProblem::warning(resource.name.clone(), "ping", "no address in 'ping' answers", remedy))
 }
 
 /// Whether `init` adopts this timeout for the check of an OCF agent or script. A definition does not record where its timeouts
@@ -193,7 +194,7 @@ pub(crate) async fn is_adopted_timeout(program: &str, is_ocf: bool, limit: Milli
     }
 }
 
-fn with_findings(findings: Vec<Finding>) -> Examination {
+fn with_findings(findings: Vec<NodeProblem>) -> Examination {
     Examination { findings, advice: Vec::new() }
 }
 

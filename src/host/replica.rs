@@ -18,7 +18,7 @@ use tokio::io::unix::AsyncFd;
 
 use super::packets::{Packet, Packets, Wait, watched};
 use super::procfs;
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::resource::replica::Request;
 
 /// A controller answers from memory, so this only ends the wait for a frozen one.

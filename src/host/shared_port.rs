@@ -14,7 +14,8 @@ use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::packets::{OwnsDescriptor, Packet, Packets, Wait};
-use crate::engine::{ClusterId, codec};
+use crate::engine::ClusterId;
+use crate::engine::base::codec;
 
 /// Node to holder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

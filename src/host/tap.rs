@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, SockAddr, SockAddrStorage, SockFilter, Socket, T
 
 use super::timed::TimedSocket;
 use super::{arp, nd};
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 
 /// The receive buffer size. Claims are far shorter.
 pub(super) const PACKET_BYTES: usize = 256;

@@ -1,4 +1,4 @@
-//! Sends tickle ACKs; see `engine::connections`.
+//! Sends tickle ACKs; see `engine::network::connections`.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use etherparse::TcpHeader;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::engine::connections::Connection;
+use crate::engine::network::connections::Connection;
 
 /// The packets per call of [`send`]. Packets for a dead neighbour occupy their socket's buffer for seconds, so each
 /// batch has its own socket and must fit into its buffer.

@@ -21,7 +21,7 @@ use nix::unistd::gettid;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::clock::boot_now;
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 
 /// Ignored by default, and otherwise unused in pkgctl.
 const SIGNAL: Signal = Signal::SIGURG;

@@ -1,4 +1,4 @@
-//! Appends to a package's log, and records the time in its index (`engine::log_times`).
+//! Appends to a package's log, and records the time in its index (`engine::reporting::log_times`).
 //!
 //! The agent and the keeper's log writer both append, and the agent rotates. A lock on the index keeps the two files consistent, and
 //! keeps output from being written between a rotation's copy and its truncation.
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use super::own_files;
 use crate::engine::WallMillis;
-use crate::engine::log_times::{Record, index_path};
+use crate::engine::reporting::log_times::{Record, index_path};
 
 const RECORD_BYTES: u64 = Record::BYTES as u64;
 

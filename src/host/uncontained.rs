@@ -16,11 +16,11 @@ use super::command::{self, CheckNotStarted, ProcessGroup};
 use super::running_hooks::RunningHooks;
 use super::sched;
 use crate::package::Millis;
-use crate::resource::{ProgramSpec, Ran, Trouble};
+use crate::resource::{OperationError, ProgramSpec, Ran};
 
 /// Waits up to `within` for the command. A check, which has `ends_whole` set, is killed after that or if the caller is cancelled.
 /// A hook continues until `hooks` ends it.
-pub(crate) async fn run(spec: &ProgramSpec, within: Duration, hooks: &RunningHooks) -> Result<Ran, Trouble> {
+pub(crate) async fn run(spec: &ProgramSpec, within: Duration, hooks: &RunningHooks) -> Result<Ran, OperationError> {
     let program = spec.command.first().map_or("", String::as_str);
     let status = if spec.ends_whole {
         run_check(program, spec, within).await?
@@ -31,10 +31,10 @@ pub(crate) async fn run(spec: &ProgramSpec, within: Duration, hooks: &RunningHoo
     Ok(Ran { code: status.code(), how, said: String::new() })
 }
 
-async fn run_check(program: &str, spec: &ProgramSpec, within: Duration) -> Result<ExitStatus, Trouble> {
+async fn run_check(program: &str, spec: &ProgramSpec, within: Duration) -> Result<ExitStatus, OperationError> {
     let (mut child, check) = match command::spawn_check(program, prepare(program, spec)).await {
         Ok(started) => started,
-        Err(CheckNotStarted::StillRunning(why)) => return Err(Trouble::Failed(why.to_owned())),
+        Err(CheckNotStarted::StillRunning(why)) => return Err(OperationError::Failed(why.to_owned())),
         Err(CheckNotStarted::Spawn(error)) => return Err(cannot_run(error)),
     };
     let mut group = ProcessGroup::of(&child);
@@ -49,7 +49,7 @@ async fn run_hook(
     spec: &ProgramSpec,
     within: Duration,
     hooks: &RunningHooks,
-) -> Result<ExitStatus, Trouble> {
+) -> Result<ExitStatus, OperationError> {
     let mut child = command::spawn(program, prepare(program, spec)).await.map_err(cannot_run)?;
     if let Some(group) = ProcessGroup::of(&child).release() {
         hooks.add(spec, group);
@@ -58,12 +58,12 @@ async fn run_hook(
     status.map_err(cannot_run)
 }
 
-fn cannot_run(error: io::Error) -> Trouble {
-    Trouble::Failed(format!("cannot run it: {error}"))
+fn cannot_run(error: io::Error) -> OperationError {
+    OperationError::Failed(format!("cannot run it: {error}"))
 }
 
-fn timed_out(within: Duration) -> Trouble {
-    Trouble::Failed(format!("it did not finish within {}", Millis::from(within)))
+fn timed_out(within: Duration) -> OperationError {
+    OperationError::Failed(format!("it did not finish within {}", Millis::from(within)))
 }
 
 fn prepare(program: &str, spec: &ProgramSpec) -> Command {

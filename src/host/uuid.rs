@@ -6,7 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::block::{self, DeviceNumber};
-use super::command::{self, CommandOutcome, Keep};
+use super::command::{self, Keep};
+use crate::engine::membership::fence::call::CommandOutcome;
 
 /// The exit code of blkid when no device matches.
 const NOT_FOUND: i32 = 2;

@@ -1,4 +1,4 @@
-//! The protocol between agent and keeper: length-prefixed frames of `engine::codec` values on `<run>/keeper.sock`.
+//! The protocol between agent and keeper: length-prefixed frames of `engine::base::codec` values on `<run>/keeper.sock`.
 //!
 //! The agent may crash and restart at any time while the keeper keeps running. When an agent connects, the keeper sends
 //! its full state ([`Welcome`]) and the agent adopts it. A keeper supports [`OLDEST_VERSION`] to [`VERSION`]. Older
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::note::{Note, kill_note};
 use crate::engine::lease::Learn;
 use crate::engine::lease::coverage::{Order, Report};
-use crate::engine::state::{DatagramKey, Watchdog};
+use crate::engine::model::state::{DatagramKey, Watchdog};
 use crate::engine::{ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
 use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis, PackageName};

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{Lab, NodeProcess, spec};
 use crate::api::route::{Route, Target};
 use crate::api::types::Status;
-use crate::engine::state::ResourceState;
+use crate::engine::model::state::ResourceState;
 use crate::engine::{SessionId, Token};
 use crate::package::{PackageName, parse};
 

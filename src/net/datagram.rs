@@ -1,7 +1,7 @@
 //! Frames and authenticates the keepers' datagrams. No I/O, no state but the keys.
 //!
 //! Layout, big endian: magic `PKGD`, version (1 byte), cluster (8), key id (4), sender (8), receiver (8), body
-//! (`engine::codec`), HMAC-SHA-256 of all that truncated to 16 bytes.
+//! (`engine::base::codec`), HMAC-SHA-256 of all that truncated to 16 bytes.
 //!
 //! Sender, receiver and cluster are under the MAC, so a datagram cannot be reflected, redirected or carried into
 //! another cluster.
@@ -24,9 +24,10 @@ use std::fmt;
 use ring::hmac;
 use subtle::ConstantTimeEq;
 
+use crate::engine::base::codec;
 use crate::engine::lease::Message;
-use crate::engine::state::DatagramKey;
-use crate::engine::{ClusterId, NodeId, codec};
+use crate::engine::model::state::DatagramKey;
+use crate::engine::{ClusterId, NodeId};
 
 /// Largest datagram sent or accepted, in bytes: fits an Ethernet frame with room for a tunnel's headers.
 pub const MAX_BYTES: usize = 1400;

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::http::outbound::{self, Roots, cause};
 use crate::engine::WallMillis;
 use crate::package::check::{HttpCheck, Login, Trust};
-use crate::package::{Finding, Millis, Package, Page, Question, Resource};
+use crate::package::{CheckMethod, Millis, NodeProblem, Package, Page, Resource};
 
 /// The rest of a longer response body is ignored.
 const BODY_MAX_BYTES: usize = 1 << 20;
@@ -82,13 +82,13 @@ async fn timeout_without_stalls<T>(within: Duration, work: impl Future<Output = 
 }
 
 /// Warns of server certificates whose expiry is about to fail a check. Neither a restart nor a failover would help then.
-pub(crate) async fn certificate_warnings(package: &Package, now: WallMillis) -> Vec<Finding> {
+pub(crate) async fn certificate_warnings(package: &Package, now: WallMillis) -> Vec<NodeProblem> {
     let probes: Vec<_> = package.resources.iter().map(|one| certificate_warning(one, now, HANDSHAKE_WITHIN)).collect();
     futures::future::join_all(probes).await.into_iter().flatten().collect()
 }
 
-async fn certificate_warning(resource: &Resource, now: WallMillis, within: Duration) -> Option<Finding> {
-    let Question::Request(check) = &resource.check.as_ref()?.question else { return None };
+async fn certificate_warning(resource: &Resource, now: WallMillis, within: Duration) -> Option<NodeProblem> {
+    let CheckMethod::Request(check) = &resource.check.as_ref()?.question else { return None };
     let Some(Trust::System | Trust::CaFile(_)) = check.tls else { return None };
     let expiry = timeout(within, outbound::certificate_expiry(check.address, check.server_name.as_deref())).await;
     let expiry = Duration::from_secs(expiry.ok()??);
@@ -99,7 +99,7 @@ async fn certificate_warning(resource: &Resource, now: WallMillis, within: Durat
             humantime::format_rfc3339_seconds(UNIX_EPOCH + expiry)
         );
         let remedy = "renew the certificate on every node and reload the service, or use insecure = true in the check";
-        Finding::warning(resource.name.clone(), "check", &what, remedy)
+        NodeProblem::warning(resource.name.clone(), "check", &what, remedy)
     })
 }
 

@@ -20,7 +20,7 @@ use super::only_here::is_own;
 use super::peers::TlsPeers;
 use super::random;
 use crate::engine::lease::Message;
-use crate::engine::links::{Path, PathState};
+use crate::engine::network::links::{Path, PathState};
 use crate::engine::{ClusterId, NodeId, Nonce};
 
 const PINGS: usize = 8;

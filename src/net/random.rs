@@ -2,7 +2,7 @@
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::engine::state::DatagramKey;
+use crate::engine::model::state::DatagramKey;
 use crate::engine::{ClusterId, Nonce};
 
 /// `N` random bytes.

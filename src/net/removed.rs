@@ -38,12 +38,12 @@ impl Removed {
 
 /// Stores the first removal notification and wakes the tasks that wait for it.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct RemovalNotice {
     notification: Mutex<Option<(Removed, NodeId)>>,
     arrived: Notify,
 }
 
-impl Told {
+impl RemovalNotice {
     /// Records a notification from member `by`.
     pub fn tell(&self, removed: Removed, by: NodeId) {
         self.notification.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert((removed, by));
@@ -87,7 +87,7 @@ mod tests {
 
     #[tokio::test]
     async fn waiters_receive_the_first_notification() {
-        let told = Told::default();
+        let told = RemovalNotice::default();
         let first = Removed { cluster: ClusterId(7), node: NodeId(20), index: LogIndex(90) };
         let (received, ()) = tokio::join!(told.heard(), async { told.tell(first, NodeId(1)) });
         told.tell(Removed { index: LogIndex(95), ..first }, NodeId(2));

@@ -84,7 +84,7 @@ const FAILURES_MAX: u32 = 100;
 /// A resource's health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    pub question: Question,
+    pub question: CheckMethod,
     /// From the end of one check to the next.
     pub every: Millis,
     /// A check that takes longer has failed.
@@ -96,7 +96,7 @@ pub struct Check {
 /// The method of a health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Question {
+pub enum CheckMethod {
     /// The address must accept a TCP connection.
     Tcp(SocketAddr),
     /// A plain HTTP GET must return the expected status.
@@ -111,7 +111,7 @@ pub enum Question {
     HostCommand(Vec<String>),
 }
 
-impl Question {
+impl CheckMethod {
     /// The address that the check connects to.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         match self {
@@ -154,20 +154,20 @@ impl Check {
     pub fn value(&self) -> Value {
         let mut table = toml::Table::new();
         match &self.question {
-            Question::Tcp(address) => drop(table.insert("tcp".into(), address.to_string().into())),
-            Question::Http(page) => {
+            CheckMethod::Tcp(address) => drop(table.insert("tcp".into(), address.to_string().into())),
+            CheckMethod::Http(page) => {
                 table.insert("http".into(), page.to_string().into());
                 table.insert("status".into(), i64::from(page.status).into());
             }
-            Question::Request(request) => {
+            CheckMethod::Request(request) => {
                 table.extend(request.values().into_iter().map(|(key, value)| (key.to_owned(), value)));
             }
-            Question::Command(command) => drop(table.insert("command".into(), command.clone().into())),
-            Question::HostCommand(command) => {
+            CheckMethod::Command(command) => drop(table.insert("command".into(), command.clone().into())),
+            CheckMethod::HostCommand(command) => {
                 table.insert("command".into(), command.clone().into());
                 table.insert("on_host".into(), true.into());
             }
-            Question::Own => {}
+            CheckMethod::Own => {}
         }
         table.insert("every".into(), self.every.to_string().into());
         table.insert("timeout".into(), self.timeout.to_string().into());
@@ -183,7 +183,7 @@ pub fn read(resource: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> O
     let alias = || resource.get(resource.iter().find(|(key, value)| value.is_table() && is_alias(key))?.0);
     let Some(value) = resource.get("check").or_else(alias) else {
         let own = Check {
-            question: Question::Own,
+            question: CheckMethod::Own,
             every: EVERY_DEFAULT,
             timeout: TIMEOUT_DEFAULT,
             failures: FAILURES_DEFAULT,
@@ -209,7 +209,7 @@ pub fn read(resource: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> O
     Some(Check { question: question?, every, timeout, failures })
 }
 
-fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Option<Question> {
+fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Option<CheckMethod> {
     let http_keys: Vec<_> = read_http::KEYS.into_iter().filter_map(|key| Some((key, keys.get(key)?))).collect();
     let asked: Vec<&str> = ["tcp", "http", "command"].into_iter().filter(|key| keys.get(key).is_some()).collect();
     if let Some(value) = keys.get("on_host")
@@ -218,7 +218,7 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         report.add(value.span(), "'on_host' applies only to command checks", "remove it");
     }
     if asked.is_empty() && schema.asks_itself && http_keys.is_empty() {
-        return Some(Question::Own);
+        return Some(CheckMethod::Own);
     }
     let [only] = asked[..] else {
         let what = if asked.is_empty() {
@@ -243,7 +243,7 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
         }
     }
     match only {
-        "tcp" => keys.text("tcp", TCP, report).and_then(|given| address(&given, report)).map(Question::Tcp),
+        "tcp" => keys.text("tcp", TCP, report).and_then(|given| address(&given, report)).map(CheckMethod::Tcp),
         "http" => read_http::read(keys, report).map(HttpCheck::into_question),
         _ if !schema.has_processes => {
             let value = keys.get("command")?;
@@ -255,8 +255,8 @@ fn question(keys: &Keys<'_>, schema: &Schema, report: &mut Diagnostics) -> Optio
             );
             None
         }
-        _ if keys.truth("on_host", false, report) => program::command(keys, report).map(Question::HostCommand),
-        _ => program::command(keys, report).map(Question::Command),
+        _ if keys.truth("on_host", false, report) => program::command(keys, report).map(CheckMethod::HostCommand),
+        _ => program::command(keys, report).map(CheckMethod::Command),
     }
 }
 

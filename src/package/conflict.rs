@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::kind::filesystem::is_below;
 use super::kind::volume_group::has_volume;
 use super::storage::overlap;
-use super::{Finding, Package, PackageName, Resource, ResourceName};
+use super::{NodeProblem, Package, PackageName, Resource, ResourceName};
 
 /// An object that only one package may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,9 +108,9 @@ pub struct Conflict {
 
 impl Conflict {
     /// The conflict as a finding about the package being checked.
-    pub fn finding(&self) -> Finding {
+    pub fn finding(&self) -> NodeProblem {
         let Self { claim, resource, other, other_resource, taken: _ } = self;
-        Finding {
+        NodeProblem {
             resource: resource.clone(),
             key: claim.key().to_owned(),
             what: format!("{claim} {} '{other_resource}' in package '{other}'", self.relation()),

@@ -419,7 +419,7 @@ mod tests {
             "after = [\"a\", \"b\"]\nwith = [\"c\"]",
         ] {
             let package = parse("p", &with(keys)).unwrap_or_else(|problems| panic!("{keys}: {problems}"));
-            assert_eq!(package.wishes.is_default(), keys.is_empty(), "{keys}");
+            assert_eq!(package.constraints.is_default(), keys.is_empty(), "{keys}");
             assert_eq!(parse("p", &to_toml(&package)).unwrap(), package, "{keys}");
             let json = serde_json::to_string(&package).unwrap();
             assert_eq!(serde_json::from_str::<crate::package::Package>(&json).unwrap(), package, "{json}");

@@ -4,11 +4,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use super::Kind;
 use super::kind::{Guarantee, Hold, Options, Replicated, Steering};
-use super::{Check, Constraints, Millis, NodeName, PackageName, Question, ResourceName, uuid};
+use super::{Check, CheckMethod, Constraints, Millis, NodeName, PackageName, ResourceName, uuid};
 
-/// The agent answers most of these checks from memory; `engine::steering` decides when the provider is called.
+/// The agent answers most of these checks from memory; `engine::network::steering` decides when the provider is called.
 const PROVIDER_CHECK: Check =
-    Check { question: Question::Own, every: Millis(500), timeout: Millis::from_secs(20), failures: 1 };
+    Check { question: CheckMethod::Own, every: Millis(500), timeout: Millis::from_secs(20), failures: 1 };
 
 /// An ordered list of resources that runs on one node at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,9 +20,9 @@ pub struct Package {
     pub description: String,
     /// Nodes that may own the package, in order of preference.
     pub nodes: Vec<NodeName>,
-    /// The placement constraints. The field keeps this name because it is part of the released API.
+    /// The placement constraints.
     #[serde(flatten)]
-    pub wishes: Constraints,
+    pub constraints: Constraints,
     /// Started in this order, stopped in reverse.
     pub resources: Vec<Resource>,
 }
@@ -113,7 +113,7 @@ impl Resource {
         if let Some(check) = resource.check.as_mut()
             && on != self.on
         {
-            check.question = Question::Own;
+            check.question = CheckMethod::Own;
         }
         if self.uses_provider() {
             resource.check = Some(PROVIDER_CHECK);
@@ -158,7 +158,7 @@ impl Package {
     /// The definition as in its file: with `nodes = ["*"]`, the node list that the cluster filled in is removed.
     #[must_use]
     pub fn as_written(mut self) -> Self {
-        if self.wishes.all_nodes {
+        if self.constraints.all_nodes {
             self.nodes.clear();
         }
         self
@@ -217,6 +217,6 @@ impl Package {
         let name = self.name.clone();
         let description = self.description.clone();
         let nodes = self.nodes.clone();
-        Self { name, description, nodes, wishes: self.wishes.clone(), resources }
+        Self { name, description, nodes, constraints: self.constraints.clone(), resources }
     }
 }

@@ -24,7 +24,7 @@ pub mod units;
 pub(crate) mod unknown_keys;
 pub(crate) mod uuid;
 
-pub use check::{Check, Page, Question};
+pub use check::{Check, CheckMethod, Page};
 pub use conflict::{Claim, Conflict, addresses, conflicts};
 pub use constraints::{Constraints, Failback, Preference};
 pub use definition::{On, Package, Resource};
@@ -35,7 +35,7 @@ pub use kind::{
     VolumeGroupResource,
 };
 pub use name::{BadName, ClusterName, NodeName, PackageName, ResourceName};
-pub use need::{Advice, Examination, Finding, Need, Thing, needs};
+pub use need::{Advice, Examination, Need, NodeProblem, Thing, needs};
 pub use parse::parse;
 pub(crate) use problem::shell_quoted;
 pub use problem::{Problem, Problems};

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::Hold;
 use super::kind::filesystem::is_below;
-use super::{Millis, OcfResource, Package, Question, ResourceName, uuid};
+use super::{CheckMethod, Millis, OcfResource, Package, ResourceName, uuid};
 
 /// One requirement of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub enum Thing {
 
 /// A problem that a node found while checking a definition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Finding {
+pub struct NodeProblem {
     pub resource: ResourceName,
     /// The package file key that the problem concerns.
     pub key: String,
@@ -79,8 +79,8 @@ pub struct Finding {
     pub prevents_start: bool,
 }
 
-/// What a [`Finding`] means. The released format has no field for it, so it is encoded in the text and the key, which
-/// members of older releases pass on unchanged. The constructors below write it, and only [`Finding::meaning`] reads it.
+/// What a [`NodeProblem`] means. The released format has no field for it, so it is encoded in the text and the key, which
+/// members of older releases pass on unchanged. The constructors below write it, and only [`NodeProblem::meaning`] reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Meaning<'a> {
     /// A requirement is not met.
@@ -105,7 +105,7 @@ pub(crate) const OUTDATED_UNIT_KEY: &str = "unit_file";
 /// Begins the text of [`Meaning::ImageId`].
 const IMAGE_ID: &str = "image ID: ";
 
-impl Finding {
+impl NodeProblem {
     /// A risk that does not prevent the package from running.
     pub(crate) fn warning(resource: ResourceName, key: &str, what: &str, remedy: &str) -> Self {
         Self {
@@ -186,7 +186,7 @@ pub struct Advice {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Examination {
     /// In the order of the file.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<NodeProblem>,
     pub advice: Vec<Advice>,
 }
 
@@ -203,8 +203,8 @@ impl Need {
     }
 
     /// A non-fatal finding that this requirement is not met.
-    pub fn lacks(&self, what: String, remedy: String) -> Finding {
-        Finding {
+    pub fn lacks(&self, what: String, remedy: String) -> NodeProblem {
+        NodeProblem {
             resource: self.resource.clone(),
             key: self.key.to_owned(),
             what,
@@ -228,12 +228,12 @@ pub fn needs(package: &Package) -> Vec<Need> {
     for (at, resource) in package.resources.iter().enumerate() {
         let mut things = resource.needs();
         things.extend(resource.hook_needs(&package.nodes));
-        if let Some(Question::Command(command) | Question::HostCommand(command)) =
+        if let Some(CheckMethod::Command(command) | CheckMethod::HostCommand(command)) =
             resource.check.as_ref().map(|check| &check.question)
         {
             things.extend(command.first().map(|program| ("check", Thing::Executable(program.clone()))));
         }
-        if let Some(Question::Request(request)) = resource.check.as_ref().map(|check| &check.question) {
+        if let Some(CheckMethod::Request(request)) = resource.check.as_ref().map(|check| &check.question) {
             things.extend(request.needs().into_iter().map(|thing| ("check", thing)));
         }
         for (key, mut thing) in things {
@@ -340,9 +340,9 @@ check = { command = ["/usr/bin/ready"] }
         let resource = || need.resource.clone();
         let cases = [
             (need.lacks("missing".to_owned(), String::new()), "image", "missing", Meaning::Defect, false),
-            (Finding::warning(resource(), "image", "old", ""), "image", "warning: old", Meaning::Warning, true),
-            (Finding::incomplete(resource(), "slow"), "bin", "warning: slow", Meaning::Incomplete("slow"), true),
-            (Finding::image(&need, "1a"), "image", "image ID: 1a", Meaning::ImageId("1a"), false),
+            (NodeProblem::warning(resource(), "image", "old", ""), "image", "warning: old", Meaning::Warning, true),
+            (NodeProblem::incomplete(resource(), "slow"), "bin", "warning: slow", Meaning::Incomplete("slow"), true),
+            (NodeProblem::image(&need, "1a"), "image", "image ID: 1a", Meaning::ImageId("1a"), false),
         ];
         for (finding, key, what, meaning, is_warning) in cases {
             assert_eq!((finding.key.as_str(), finding.what.as_str()), (key, what));

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::{Hold, Replicated, Steering};
 use super::uuid::{self, Search};
-use super::{Finding, Need, NodeName, On, Package, ProgramResource, Resource, ResourceName, Thing, addresses, needs};
+use super::{
+    Need, NodeName, NodeProblem, On, Package, ProgramResource, Resource, ResourceName, Thing, addresses, needs,
+};
 
 /// One test for one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,18 +117,18 @@ impl Probe {
         matches!(self.test, ProbeTest::Validate { .. } | ProbeTest::Uuid(_))
     }
 
-    pub(crate) fn finding(&self, outcome: ProbeOutcome) -> Option<Finding> {
+    pub(crate) fn finding(&self, outcome: ProbeOutcome) -> Option<NodeProblem> {
         let resource = self.resource.clone();
         match outcome {
             ProbeOutcome::Passed => None,
             ProbeOutcome::Failed(what, remedy) => {
                 // The service may share the port, or stop the other process first.
                 let prevents_start = !matches!(self.test, ProbeTest::Listener { .. });
-                Some(Finding { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start })
+                Some(NodeProblem { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start })
             }
             ProbeOutcome::Unknown(why) => {
                 let what = format!("cannot verify '{resource}': {why}");
-                Some(Finding::warning(
+                Some(NodeProblem::warning(
                     resource,
                     self.key,
                     &what,

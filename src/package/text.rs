@@ -25,8 +25,8 @@ fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String 
         line(&mut out, "description", package.description.as_str());
     }
     let listed = package.nodes.iter().map(|n| n.as_str().to_owned());
-    line(&mut out, "nodes", if package.wishes.all_nodes { vec![ALL_NODES.to_owned()] } else { listed.collect() });
-    package.wishes.values().into_iter().for_each(|(key, value)| line(&mut out, key, value));
+    line(&mut out, "nodes", if package.constraints.all_nodes { vec![ALL_NODES.to_owned()] } else { listed.collect() });
+    package.constraints.values().into_iter().for_each(|(key, value)| line(&mut out, key, value));
     if let Some((_, targets)) = package.ping() {
         line(&mut out, "ping", targets.iter().map(ToString::to_string).collect::<Vec<_>>());
     }

@@ -34,10 +34,10 @@ use super::store::log::{LogSize, LogStore};
 use super::store::snapshot::SnapshotFiles;
 use super::store::{Chosen, Table};
 use super::watched::{Watch, Watched};
-use crate::engine::changed::Changed;
 use crate::engine::kv::Range;
 use crate::engine::lease::Rules;
-use crate::engine::recent::RecentEvents;
+use crate::engine::model::changed::Changed;
+use crate::engine::reporting::recent::RecentEvents;
 use crate::engine::{LogIndex, NodeId, Profile, State};
 
 /// Polling interval while waiting for watches to close.

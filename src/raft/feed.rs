@@ -15,8 +15,8 @@ use async_channel::{Receiver, Sender};
 use super::applied::AppliedState;
 use super::record::Payload;
 use crate::engine::LogIndex;
-use crate::engine::changed::Changed;
 use crate::engine::lease::{Fact, Knowledge, Learn};
+use crate::engine::model::changed::Changed;
 
 /// Maximum number of steps queued per subscriber. Beyond it, a full update replaces them.
 pub const FEED_MAX: usize = 1024;

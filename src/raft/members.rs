@@ -15,7 +15,7 @@ use super::peers::Peers;
 use super::propose::{Committed, ProposeError};
 use super::record::{Member, Membership};
 use super::status::{RaftStatus, Role};
-use crate::engine::command::Entry;
+use crate::engine::model::command::Entry;
 use crate::engine::{LogIndex, NodeId};
 
 /// A learner this close to the leader's log may become a voter: commits do not have to wait for it to catch up.

@@ -22,8 +22,8 @@ use super::bind::wire::ReadIndexed;
 use super::consensus::Consensus;
 use super::peers::{PeerCall, PeerError, Peers};
 use super::record::Member;
-use crate::engine::codec::{decode, encode};
-use crate::engine::command::{Command, Entry};
+use crate::engine::base::codec::{decode, encode};
+use crate::engine::model::command::{Command, Entry};
 use crate::engine::{Level, LogIndex, NodeId, Reply};
 use crate::package::Millis;
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::Command;
 use crate::engine::NodeId;
-use crate::engine::command::Entry;
+use crate::engine::model::command::Entry;
 
 /// One position in the log together with the term that wrote it. Later terms override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ pub struct LogRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::codec::{decode, encode};
+    use crate::engine::base::codec::{decode, encode};
 
     #[test]
     fn membership_round_trips_with_ipv4_and_ipv6() {

@@ -21,8 +21,8 @@ use super::peers::{PeerCall, Peers};
 use super::propose::{Forwarded, ProposeError};
 use super::record::Vote;
 use super::store::level::{self, UnsupportedLevel};
-use crate::engine::codec::{decode, encode};
-use crate::engine::command::Entry;
+use crate::engine::base::codec::{decode, encode};
+use crate::engine::model::command::Entry;
 use crate::engine::{NodeId, WallMillis};
 use crate::package::Millis;
 

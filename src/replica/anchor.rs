@@ -14,7 +14,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
 
-use crate::engine::{Token, codec};
+use crate::engine::Token;
+use crate::engine::base::codec;
 use crate::host::packets::{Packets, Wait};
 use crate::host::replica::by_short_name;
 use crate::host::sched;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{postgresql, redis};
 use crate::package::kind::Replicated;
-use crate::package::{Finding, Package};
+use crate::package::{NodeProblem, Package};
 use crate::resource::replica::{CopyQuestion, DEFINITION_VARIABLE, QUESTION_VARIABLE};
 
 /// The entry point of `pkgctl replica-inspector`.
@@ -30,7 +30,7 @@ fn input<T: DeserializeOwned>(variable: &str) -> Option<T> {
     serde_json::from_slice(std::env::var(variable).ok()?.as_bytes()).ok()
 }
 
-fn findings(package: &Package) -> Option<Vec<Finding>> {
+fn findings(package: &Package) -> Option<Vec<NodeProblem>> {
     let (resource, service) = package.replicated()?;
     match service {
         Replicated::Postgresql(database) => Some(postgresql::findings(&resource.name, database, package.nodes.len())),

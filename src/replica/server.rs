@@ -12,8 +12,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::driver::log;
+use crate::engine::Token;
+use crate::engine::base::codec;
 use crate::engine::replication::{Binding, Details, FailedChecks, Guidance, Observation, Orders, Role};
-use crate::engine::{Token, codec};
 use crate::host::clock::boot_now;
 use crate::host::packets::{PacketListener, Packets, Wait, watched};
 use crate::host::replica::{FailureRecord, is_tied, receive};

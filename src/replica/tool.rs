@@ -11,8 +11,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use crate::engine::fence::secret::strike;
-use crate::engine::output::quoted;
+use crate::engine::membership::fence::secret::strike;
+use crate::engine::reporting::output::quoted;
 use crate::host::killed::CheckRun;
 use crate::resource::secrets;
 

@@ -2,20 +2,20 @@
 //!
 //! Check commands run in the program's leash, so they share its namespaces and die with it, unless they set `on_host`.
 
-use super::{Host, ProgramSpec, Target, Trouble, program, verbs};
+use super::{Host, OperationError, ProgramSpec, Target, program, verbs};
 use crate::package::kind::{Hold, Verb};
-use crate::package::{Check, Question};
+use crate::package::{Check, CheckMethod};
 
 /// A failed health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unwell {
+pub struct CheckFailure {
     /// The observed failure.
     pub why: String,
     /// The resource is known to have stopped completely.
     pub is_gone: bool,
 }
 
-impl From<String> for Unwell {
+impl From<String> for CheckFailure {
     fn from(why: String) -> Self {
         Self { why, is_gone: false }
     }
@@ -25,16 +25,18 @@ impl From<String> for Unwell {
 ///
 /// # Errors
 /// The resource is unhealthy.
-pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<(), Unwell> {
+pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<(), CheckFailure> {
     let hold = target.resource.hold();
     let command = match (&check.question, hold) {
-        (Question::Tcp(_) | Question::Http(_) | Question::Request(_), _) => {
+        (CheckMethod::Tcp(_) | CheckMethod::Http(_) | CheckMethod::Request(_), _) => {
             return Ok(host.ask(check.question.clone(), check.timeout).await?);
         }
-        (Question::Own, Hold::Verbs(verbs)) => return verbs::ask(host, target, verbs, check.timeout).await,
-        (Question::Own, Hold::Unit(service)) => return Ok(host.unit_ask(service.unit.clone(), check.timeout).await?),
-        (Question::Own, _) => return Ok(()),
-        (Question::Command(command) | Question::HostCommand(command), _) => command,
+        (CheckMethod::Own, Hold::Verbs(verbs)) => return verbs::ask(host, target, verbs, check.timeout).await,
+        (CheckMethod::Own, Hold::Unit(service)) => {
+            return Ok(host.unit_ask(service.unit.clone(), check.timeout).await?);
+        }
+        (CheckMethod::Own, _) => return Ok(()),
+        (CheckMethod::Command(command) | CheckMethod::HostCommand(command), _) => command,
     };
     let spec = match hold {
         Hold::Program(settings) => {
@@ -49,7 +51,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
     let spec = ProgramSpec { ends_whole: true, ..spec };
     let name = command.first().map_or("", String::as_str);
     let ran = match hold.unit() {
-        _ if matches!(check.question, Question::HostCommand(_)) => host.run_uncontained(spec, check.timeout).await,
+        _ if matches!(check.question, CheckMethod::HostCommand(_)) => host.run_uncontained(spec, check.timeout).await,
         Some(_) => host.run_beside_unit(target.place(), spec, check.timeout).await,
         None => host.run(target.place(), spec, check.timeout).await,
     };
@@ -57,6 +59,6 @@ pub async fn ask<H: Host>(host: &H, target: &Target, check: &Check) -> Result<()
         Ok(ran) if ran.code == Some(0) => Ok(()),
         Ok(ran) if ran.said.is_empty() => Err(format!("{name} failed with {}", ran.how).into()),
         Ok(ran) => Err(format!("{name} failed with {}: {}", ran.how, ran.said).into()),
-        Err(Trouble::Failed(why) | Trouble::Refused(why)) => Err(format!("{name}: {why}").into()),
+        Err(OperationError::Failed(why) | OperationError::Refused(why)) => Err(format!("{name}: {why}").into()),
     }
 }

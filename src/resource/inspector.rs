@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 
 use super::Place;
 use super::instance::{Instance, Observation};
-use crate::engine::containment::Hazard;
-use crate::engine::supervisor::UnitActivity;
+use crate::engine::lifecycle::containment::Hazard;
+use crate::engine::lifecycle::supervisor::UnitActivity;
 use crate::package::{Millis, NodeName, PackageName, Resource};
 
 /// Inspects processes and units.

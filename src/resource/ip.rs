@@ -1,14 +1,14 @@
 //! Starts and stops a floating IP. The keeper does the work, because it is tied to the lease; see `keeper::ip`.
 
 use super::port::AddressStep;
-use super::{Host, Target, Trouble};
+use super::{Host, OperationError, Target};
 use crate::package::IpResource;
 
 /// Assigns the address so that programs can bind to it. Its traffic stays blocked until [`open`].
 ///
 /// # Errors
 /// The interface is missing, or a lease rule refused the operation.
-pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
+pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, OperationError> {
     let place = target.place();
     let vacated = target.vacated;
     let options = target.resource.keeper_ip_options();
@@ -24,7 +24,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Resul
 ///
 /// # Errors
 /// Another host uses the address (the error names its MAC), or a lease rule refused the operation.
-pub async fn open<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, Trouble> {
+pub async fn open<H: Host>(host: &H, target: &Target, ip: &IpResource) -> Result<String, OperationError> {
     match target.resource.keeper_ip_options() {
         Some(options) => host.ip_take(target.place(), ip.clone(), options, AddressStep::Open).await?,
         None => host.ip_up(target.place(), ip.clone()).await?,
@@ -41,7 +41,7 @@ fn describe(ip: &IpResource) -> String {
 ///
 /// # Errors
 /// The address could not be deleted.
-pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, OperationError> {
     host.ip_down(target.place()).await?;
     Ok(String::new())
 }

@@ -28,7 +28,7 @@ pub mod unit;
 pub mod verbs;
 
 pub(crate) use outcome::{ForceCause, StopOutcome};
-pub use port::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
+pub use port::{Credentials, Host, OperationError, Place, ProgramSpec, Ran, Storage};
 
 use crate::engine::{SessionId, Token};
 use crate::package::kind::Hold;
@@ -65,7 +65,7 @@ impl Target {
 ///
 /// # Errors
 /// The start failed, or a lease rule refused it.
-pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, OperationError> {
     match target.resource.hold() {
         Hold::Address(ip) => ip::start(host, target, ip).await,
         Hold::Program(program) => program::start(host, target, program).await,
@@ -74,7 +74,9 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
         Hold::Reservation(lun) => storage::reserve(host, target, lun).await,
         Hold::Volumes(group) => storage::activate(host, target, group).await,
         Hold::Mount(filesystem) => storage::mount(host, target, filesystem).await,
-        Hold::Replica(_) => Err(Trouble::Failed("internal error: replica started as an ordinary resource".to_owned())),
+        Hold::Replica(_) => {
+            Err(OperationError::Failed("internal error: replica started as an ordinary resource".to_owned()))
+        }
     }
 }
 
@@ -82,7 +84,7 @@ pub async fn start<H: Host>(host: &H, target: &Target) -> Result<String, Trouble
 ///
 /// # Errors
 /// The operation failed, or a lease rule refused it.
-pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, OperationError> {
     match target.resource.hold() {
         Hold::Address(ip) => ip::open(host, target, ip).await,
         Hold::Unit(service) => unit::allow_manual_start(host, target, service).await,
@@ -95,12 +97,12 @@ pub async fn open<H: Host>(host: &H, target: &Target) -> Result<String, Trouble>
 ///
 /// # Errors
 /// Part of the resource is still up, as described in the error.
-pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, OperationError> {
     stop_with_outcome(host, target).await.map(StopOutcome::into_detail)
 }
 
 /// Like [`stop`], with the outcome as a value. The stop of an address or of storage never counts as forced.
-pub(crate) async fn stop_with_outcome<H: Host>(host: &H, target: &Target) -> Result<StopOutcome, Trouble> {
+pub(crate) async fn stop_with_outcome<H: Host>(host: &H, target: &Target) -> Result<StopOutcome, OperationError> {
     match target.resource.hold() {
         Hold::Address(_) => ip::stop(host, target).await.map(|_| StopOutcome::Graceful),
         Hold::Program(program) => program::stop_with_outcome(host, target, program).await,

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use super::Trouble;
-use crate::engine::marker::Marker;
+use super::OperationError;
+use crate::engine::reporting::marker::Marker;
 use crate::package::Millis;
 
-/// How a resource was stopped. Nothing of it remains in either case; a stop that leaves something is a [`Trouble`].
+/// How a resource was stopped. Nothing of it remains in either case; a stop that leaves something is a [`OperationError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StopOutcome {
     Graceful,
@@ -21,13 +21,13 @@ pub(crate) enum ForceCause {
     /// The stop command failed or timed out, so any remaining processes were ended by signal.
     StopCommandFailed(String),
     /// systemd did not stop the unit, so it was killed by closing its leash.
-    UnitStopFailed(Trouble),
+    UnitStopFailed(OperationError),
     /// Processes outside the leash ignored SIGTERM, and were killed.
     EscapedProcessesKilled,
 }
 
 impl StopOutcome {
-    /// The resource's detail in reports and logs, which is empty after a graceful stop. `engine::marker` decodes it.
+    /// The resource's detail in reports and logs, which is empty after a graceful stop. `engine::reporting::marker` decodes it.
     pub(crate) fn into_detail(self) -> String {
         match self {
             Self::Graceful => String::new(),
@@ -50,7 +50,7 @@ impl fmt::Display for ForceCause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::marker::forced_stop;
+    use crate::engine::reporting::marker::forced_stop;
 
     #[test]
     fn a_graceful_stop_has_no_detail() {
@@ -62,7 +62,7 @@ mod tests {
         for (cause, text) in [
             (ForceCause::StopTimeout(Millis::from_secs(5)), "processes were still running after stop_timeout (5s)"),
             (ForceCause::StopCommandFailed("db stop: exit code 1".to_owned()), "db stop: exit code 1"),
-            (ForceCause::UnitStopFailed(Trouble::Failed("timed out".to_owned())), "timed out"),
+            (ForceCause::UnitStopFailed(OperationError::Failed("timed out".to_owned())), "timed out"),
             (ForceCause::EscapedProcessesKilled, "leftover processes of the service ignored SIGTERM"),
         ] {
             let note = format!("db: {}", StopOutcome::Forced(cause).into_detail());

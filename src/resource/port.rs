@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::kind::IpOptions;
 use crate::package::{
-    FilesystemResource, IpResource, LunResource, Millis, PackageName, Question, ResourceName, VolumeGroupResource,
+    CheckMethod, FilesystemResource, IpResource, LunResource, Millis, PackageName, ResourceName, VolumeGroupResource,
 };
 
 /// Identifies one resource under one ownership.
@@ -94,7 +94,7 @@ pub struct Credentials {
 
 /// The error of a resource operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum OperationError {
     /// The operation was attempted and failed. Nothing remains up unless the message says so.
     #[error("{0}")]
     Failed(String),
@@ -108,10 +108,15 @@ pub enum Trouble {
 pub trait Host: Clone + Send + Sync + 'static {
     /// Begins an address takeover. Returns once the address is assigned and blocked by the guard. Duplicate address
     /// detection continues in the background, and is skipped if `vacated` is set.
-    fn ip_set(&self, place: Place, ip: IpResource, vacated: bool) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn ip_set(
+        &self,
+        place: Place,
+        ip: IpResource,
+        vacated: bool,
+    ) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Takes an address over, duplicate check and announcement included.
-    fn ip_up(&self, place: Place, ip: IpResource) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn ip_up(&self, place: Place, ip: IpResource) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Takes over an address that has options. By default they are not supported.
     fn ip_take(
@@ -120,15 +125,19 @@ pub trait Host: Clone + Send + Sync + 'static {
         _ip: IpResource,
         _options: IpOptions,
         _step: AddressStep,
-    ) -> impl Future<Output = Result<(), Trouble>> + Send {
-        async { Err(Trouble::Failed("this host does not support announce, label or routes".to_owned())) }
+    ) -> impl Future<Output = Result<(), OperationError>> + Send {
+        async { Err(OperationError::Failed("this host does not support announce, label or routes".to_owned())) }
     }
 
     /// Releases an address.
-    fn ip_down(&self, place: Place) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn ip_down(&self, place: Place) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Starts a program in a new leash and returns its PID.
-    fn program_up(&self, place: Place, program: ProgramSpec) -> impl Future<Output = Result<i32, Trouble>> + Send;
+    fn program_up(
+        &self,
+        place: Place,
+        program: ProgramSpec,
+    ) -> impl Future<Output = Result<i32, OperationError>> + Send;
 
     /// Signals a program, waits up to `grace`, and then kills all remaining processes.
     fn program_down(
@@ -136,7 +145,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         place: Place,
         signal: i32,
         grace: Millis,
-    ) -> impl Future<Output = Result<(), Trouble>> + Send;
+    ) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Like [`Host::program_down`]; returns false if processes had to be killed.
     fn stop_gracefully(
@@ -144,7 +153,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         place: Place,
         signal: i32,
         grace: Millis,
-    ) -> impl Future<Output = Result<bool, Trouble>> + Send {
+    ) -> impl Future<Output = Result<bool, OperationError>> + Send {
         async move { self.program_down(place, signal, grace).await.map(|()| true) }
     }
 
@@ -159,7 +168,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         place: Place,
         command: ProgramSpec,
         within: Millis,
-    ) -> impl Future<Output = Result<Ran, Trouble>> + Send;
+    ) -> impl Future<Output = Result<Ran, OperationError>> + Send;
 
     /// Runs a command where it can see a unit's processes, which are not in the leash.
     fn run_beside_unit(
@@ -167,7 +176,7 @@ pub trait Host: Clone + Send + Sync + 'static {
         place: Place,
         command: ProgramSpec,
         within: Millis,
-    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
+    ) -> impl Future<Output = Result<Ran, OperationError>> + Send {
         self.run(place, command, within)
     }
 
@@ -176,44 +185,44 @@ pub trait Host: Clone + Send + Sync + 'static {
         &self,
         _command: ProgramSpec,
         _within: Millis,
-    ) -> impl Future<Output = Result<Ran, Trouble>> + Send {
-        async { Err(Trouble::Failed("commands on the host are not supported".to_owned())) }
+    ) -> impl Future<Output = Result<Ran, OperationError>> + Send {
+        async { Err(OperationError::Failed("commands on the host are not supported".to_owned())) }
     }
 
     /// Runs a TCP or HTTP health check from this node. The error describes what was observed.
-    fn ask(&self, question: Question, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
+    fn ask(&self, question: CheckMethod, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Reserves a LUN, activates a volume group, or mounts a filesystem.
-    fn storage_up(&self, place: Place, storage: Storage) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn storage_up(&self, place: Place, storage: Storage) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Reverses [`Host::storage_up`]. Success means that the device is free on this node. Fails after `within` if the
     /// operation is still in progress.
-    fn storage_down(&self, place: Place, within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn storage_down(&self, place: Place, within: Millis) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Starts a systemd unit once the leash that ties it to the lease is open. Returns a status detail for display.
     fn unit_up(
         &self,
         unit: String,
-        leash: impl Future<Output = Result<(), Trouble>> + Send,
+        leash: impl Future<Output = Result<(), OperationError>> + Send,
         within: Millis,
-    ) -> impl Future<Output = Result<String, Trouble>> + Send;
+    ) -> impl Future<Output = Result<String, OperationError>> + Send;
 
     /// Stops a systemd unit gracefully.
-    fn unit_down(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn unit_down(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), OperationError>> + Send;
 
     /// Checks the health of a systemd unit.
     fn unit_ask(&self, unit: String, within: Millis) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Queries the user database, so that [`Host::credentials`] need not.
-    fn resolve_user(&self, _user: &str, _within: Millis) -> impl Future<Output = Result<(), Trouble>> + Send {
+    fn resolve_user(&self, _user: &str, _within: Millis) -> impl Future<Output = Result<(), OperationError>> + Send {
         async { Ok(()) }
     }
 
     /// Looks a user up by name or number. Must not block.
     ///
     /// # Errors
-    /// [`Trouble::Failed`] when there is no such user on this host.
-    fn credentials(&self, user: &str) -> Result<Credentials, Trouble>;
+    /// [`OperationError::Failed`] when there is no such user on this host.
+    fn credentials(&self, user: &str) -> Result<Credentials, OperationError>;
 
     /// The environment variables of a user that has been resolved, such as `HOME`. Must not block.
     fn user_variables(&self, _user: &str) -> BTreeMap<String, String> {

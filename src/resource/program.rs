@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ForceCause, Host, ProgramSpec, StopOutcome, Target, Trouble};
+use super::{ForceCause, Host, OperationError, ProgramSpec, StopOutcome, Target};
 use crate::engine::Token;
 use crate::package::{Millis, ProgramResource};
 
@@ -13,7 +13,7 @@ const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/s
 ///
 /// # Errors
 /// The user does not exist, or the program could not be executed.
-pub async fn start<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
+pub async fn start<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, OperationError> {
     if let Some(user) = &program.user {
         // Less than the whole timeout: nothing may start after the supervisor has given up.
         host.resolve_user(user, Millis(target.resource.start_timeout.0 / 4 * 3)).await?;
@@ -31,7 +31,7 @@ pub fn spec<H: Host>(
     target: &Target,
     program: &ProgramResource,
     command: &[String],
-) -> Result<ProgramSpec, Trouble> {
+) -> Result<ProgramSpec, OperationError> {
     let spec = ProgramSpec {
         command: command.to_vec(),
         credentials: None,
@@ -44,7 +44,11 @@ pub fn spec<H: Host>(
 }
 
 /// Makes a command run as a resolved user, if one is given. The command's own variables take precedence over the user's.
-pub(crate) fn as_user<H: Host>(host: &H, user: Option<&str>, mut spec: ProgramSpec) -> Result<ProgramSpec, Trouble> {
+pub(crate) fn as_user<H: Host>(
+    host: &H,
+    user: Option<&str>,
+    mut spec: ProgramSpec,
+) -> Result<ProgramSpec, OperationError> {
     if let Some(user) = user {
         spec.credentials = Some(host.credentials(user)?);
         for (name, value) in host.user_variables(user) {
@@ -70,7 +74,7 @@ pub(crate) fn as_root<H: Host>(host: &H, target: &Target, command: Vec<String>) 
 ///
 /// # Errors
 /// A process cannot be killed. The error names it.
-pub async fn stop<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target, program: &ProgramResource) -> Result<String, OperationError> {
     stop_with_outcome(host, target, program).await.map(StopOutcome::into_detail)
 }
 
@@ -79,7 +83,7 @@ pub(super) async fn stop_with_outcome<H: Host>(
     host: &H,
     target: &Target,
     program: &ProgramResource,
-) -> Result<StopOutcome, Trouble> {
+) -> Result<StopOutcome, OperationError> {
     terminate(host, target, program.stop_signal, target.resource.stop_timeout).await
 }
 
@@ -89,7 +93,7 @@ pub(super) async fn terminate<H: Host>(
     target: &Target,
     signal: i32,
     grace: Millis,
-) -> Result<StopOutcome, Trouble> {
+) -> Result<StopOutcome, OperationError> {
     if host.stop_gracefully(target.place(), signal, grace).await? {
         return Ok(StopOutcome::Graceful);
     }

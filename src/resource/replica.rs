@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Credentials, Host, ProgramSpec, StopOutcome, Target, Trouble, program, secrets, verbs};
+use super::{Credentials, Host, OperationError, ProgramSpec, StopOutcome, Target, program, secrets, verbs};
 use crate::engine::Token;
 use crate::engine::replication::{Guidance, Observation, Orders};
 use crate::package::kind::{DrbdResource, PostgresqlResource, RedisResource, Replicated, ReplicationMode, Verb};
@@ -124,7 +124,7 @@ pub(crate) async fn controller<H: Host>(
     target: &Target,
     service: Replicated<'_>,
     (executable, socket): (String, String),
-) -> Result<ProgramSpec, Trouble> {
+) -> Result<ProgramSpec, OperationError> {
     let timeout = target.resource.start_timeout;
     let (settings, spec) = match service {
         Replicated::Postgresql(database) => {
@@ -156,7 +156,7 @@ pub(crate) async fn controller<H: Host>(
             (settings, secrets::with_file_variables_listed(spec))
         }
     };
-    let settings = serde_json::to_string(&settings).map_err(|error| Trouble::Failed(error.to_string()))?;
+    let settings = serde_json::to_string(&settings).map_err(|error| OperationError::Failed(error.to_string()))?;
     Ok(ProgramSpec { command: vec![executable, CONTROLLER.to_owned(), socket, settings], ..spec })
 }
 
@@ -166,6 +166,6 @@ pub(crate) fn anchor<H: Host>(host: &H, target: &Target, (executable, socket): (
 }
 
 /// Stops the controller or the anchor. Either first has the copy demoted.
-pub(crate) async fn stop<H: Host>(host: &H, target: &Target) -> Result<StopOutcome, Trouble> {
+pub(crate) async fn stop<H: Host>(host: &H, target: &Target) -> Result<StopOutcome, OperationError> {
     program::terminate(host, target, libc::SIGTERM, target.resource.stop_timeout).await
 }

@@ -1,7 +1,7 @@
 //! Finds the confidential values in a command's environment, which must be masked in its output.
 
 use super::ProgramSpec;
-use crate::engine::fence::secret::secrets_of;
+use crate::engine::membership::fence::secret::secrets_of;
 use crate::package::kind::program::OWN_PREFIX;
 use crate::package::secret::variables;
 

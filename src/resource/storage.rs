@@ -1,14 +1,14 @@
 //! Starts and stops LUN reservations, volume groups and mounts. They persist until undone, so the keeper manages them
 //! and releases them with its lease. See `reservation` for the SCSI protocol.
 
-use super::{Host, Storage, Target, Trouble};
+use super::{Host, OperationError, Storage, Target};
 use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 
 /// Reserves a LUN, preempting an older owner if necessary.
 ///
 /// # Errors
 /// The device is missing, lacks reservation support or has another user, or a lease rule refused the operation.
-pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> Result<String, Trouble> {
+pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> Result<String, OperationError> {
     host.storage_up(target.place(), Storage::Lun(lun.clone())).await?;
     Ok(format!("{} reserved, token {}", lun.device, target.token))
 }
@@ -17,7 +17,11 @@ pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> R
 ///
 /// # Errors
 /// LVM cannot find the group or has no system ID on this node, or the group uses a device that is not reserved.
-pub async fn activate<H: Host>(host: &H, target: &Target, group: &VolumeGroupResource) -> Result<String, Trouble> {
+pub async fn activate<H: Host>(
+    host: &H,
+    target: &Target,
+    group: &VolumeGroupResource,
+) -> Result<String, OperationError> {
     host.storage_up(target.place(), Storage::VolumeGroup(group.clone())).await?;
     Ok(format!("{} active", group.group))
 }
@@ -26,7 +30,11 @@ pub async fn activate<H: Host>(host: &H, target: &Target, group: &VolumeGroupRes
 ///
 /// # Errors
 /// The device is missing or in use, the filesystem is damaged, or a rule refused it.
-pub async fn mount<H: Host>(host: &H, target: &Target, filesystem: &FilesystemResource) -> Result<String, Trouble> {
+pub async fn mount<H: Host>(
+    host: &H,
+    target: &Target,
+    filesystem: &FilesystemResource,
+) -> Result<String, OperationError> {
     let storage = if target.resource.options.force_unmount { Storage::ForcedFilesystem } else { Storage::Filesystem };
     host.storage_up(target.place(), storage(filesystem.clone())).await?;
     Ok(format!("{} on {}", filesystem.device, filesystem.mount))
@@ -36,7 +44,7 @@ pub async fn mount<H: Host>(host: &H, target: &Target, filesystem: &FilesystemRe
 ///
 /// # Errors
 /// The device is still in use on this node. The error names the user.
-pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target) -> Result<String, OperationError> {
     host.storage_down(target.place(), target.resource.stop_timeout).await?;
     Ok(String::new())
 }

@@ -1,7 +1,7 @@
 //! Runs a systemd service under a leash. An idle anchor process holds the leash open, and the service's lease unit
 //! depends on it (`keeper::unit`).
 
-use super::{ForceCause, Host, ProgramSpec, StopOutcome, Target, Trouble, program};
+use super::{ForceCause, Host, OperationError, ProgramSpec, StopOutcome, Target, program};
 use crate::package::{Millis, SystemdResource};
 
 const SIGKILL: i32 = 9;
@@ -12,7 +12,7 @@ const FORCED_WITHIN: Millis = Millis::from_secs(10);
 ///
 /// # Errors
 /// The service did not start. The leash is then closed again.
-pub async fn start<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, Trouble> {
+pub async fn start<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, OperationError> {
     let leash = async { host.program_up(target.place(), anchor(host, target, service)).await.map(drop) };
     match host.unit_up(service.unit.clone(), leash, target.resource.start_timeout).await {
         Ok(shown) => Ok(shown),
@@ -28,7 +28,7 @@ pub(super) async fn allow_manual_start<H: Host>(
     host: &H,
     target: &Target,
     service: &SystemdResource,
-) -> Result<String, Trouble> {
+) -> Result<String, OperationError> {
     host.program_up(target.place(), anchor(host, target, service)).await?;
     Ok("controlled with systemctl during maintenance".to_owned())
 }
@@ -37,7 +37,7 @@ pub(super) async fn allow_manual_start<H: Host>(
 ///
 /// # Errors
 /// Part of the service is still running.
-pub async fn stop<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target, service: &SystemdResource) -> Result<String, OperationError> {
     stop_with_outcome(host, target, service).await.map(StopOutcome::into_detail)
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn stop_with_outcome<H: Host>(
     host: &H,
     target: &Target,
     service: &SystemdResource,
-) -> Result<StopOutcome, Trouble> {
+) -> Result<StopOutcome, OperationError> {
     let asked = host.unit_down(service.unit.clone(), target.resource.stop_timeout).await;
     host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     match asked {

@@ -1,9 +1,9 @@
 //! Runs resources that have start, stop and status commands: scripts and OCF agents. All commands and their children
 //! run in one leash, which an idle anchor process holds open.
 
-use super::check::Unwell;
+use super::check::CheckFailure;
 use super::instance::Instance;
-use super::{ForceCause, Host, ProgramSpec, Ran, StopOutcome, Target, Trouble, program};
+use super::{ForceCause, Host, OperationError, ProgramSpec, Ran, StopOutcome, Target, program};
 use crate::engine::SessionId;
 use crate::package::Millis;
 use crate::package::kind::{Verb, Verbs};
@@ -24,7 +24,7 @@ const CLEANUP_TIMEOUT_DIVISOR: u64 = 4;
 ///
 /// # Errors
 /// The command failed. Its processes remain in the leash until the resource is stopped.
-pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, Trouble> {
+pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, OperationError> {
     if let Some(directory) = verbs.directory() {
         host.make_directory(directory);
     }
@@ -34,7 +34,7 @@ pub async fn start<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Res
     // The full timeout is only an upper bound. The supervisor enforces the overall deadline.
     let started = run(host, target, verbs, Verb::Start, target.resource.start_timeout).await;
     // After a failed start, the stop command needs the leash to clean up. A refused start is not followed by a stop.
-    if matches!(started, Err(Trouble::Refused(_))) {
+    if matches!(started, Err(OperationError::Refused(_))) {
         host.program_down(target.place(), SIGKILL, Millis(0)).await?;
     }
     started.map(|_| format!("started, in the PID namespace of process {pid}"))
@@ -48,8 +48,8 @@ async fn clean_up_leftovers<H: Host>(host: &H, target: &Target, verbs: &dyn Verb
     let may_be_left = match probed {
         Ok(ran) => !verbs.is_down(ran.code),
         // The probe timed out or could not run.
-        Err(Trouble::Failed(_)) => true,
-        Err(Trouble::Refused(_)) => false,
+        Err(OperationError::Failed(_)) => true,
+        Err(OperationError::Refused(_)) => false,
     };
     if may_be_left {
         // If a problem remains, the start reports it.
@@ -65,7 +65,7 @@ async fn clean_up_leftovers<H: Host>(host: &H, target: &Target, verbs: &dyn Verb
 ///
 /// # Errors
 /// A process cannot be killed. The error names it.
-pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, Trouble> {
+pub async fn stop<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs) -> Result<String, OperationError> {
     stop_with_outcome(host, target, verbs).await.map(StopOutcome::into_detail)
 }
 
@@ -74,16 +74,16 @@ pub(super) async fn stop_with_outcome<H: Host>(
     host: &H,
     target: &Target,
     verbs: &dyn Verbs,
-) -> Result<StopOutcome, Trouble> {
+) -> Result<StopOutcome, OperationError> {
     let began = host.now();
     let stopped = run(host, target, verbs, Verb::Stop, target.resource.stop_timeout).await;
     let rest = target.resource.stop_timeout.duration().saturating_sub(host.now().since(began));
     let terminated = program::terminate(host, target, SIGTERM, Millis::from(rest).max(GRACE_MIN)).await?;
     Ok(match stopped {
         // The stop command failed, so the processes were terminated by signal.
-        Err(Trouble::Failed(why)) => StopOutcome::Forced(ForceCause::StopCommandFailed(why)),
+        Err(OperationError::Failed(why)) => StopOutcome::Forced(ForceCause::StopCommandFailed(why)),
         // A refusal means that the resource was not up, or was killed with the lease.
-        Ok(_) | Err(Trouble::Refused(_)) => terminated,
+        Ok(_) | Err(OperationError::Refused(_)) => terminated,
     })
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn stop_without_lease<H: Host>(
     host: &H,
     instance: &Instance,
     verbs: &dyn Verbs,
-) -> Result<(), Trouble> {
+) -> Result<(), OperationError> {
     let target = &Target { session: SessionId::NONE, ..instance.target() };
     let mut anchor = spec(host, target, verbs, Verb::Stop, ANCHOR.map(str::to_owned).to_vec());
     // A start needs readable secret files, which may be on a filesystem that is gone. The stop command can use cached values.
@@ -113,7 +113,7 @@ pub(crate) async fn stop_without_lease<H: Host>(
 ///
 /// # Errors
 /// The resource is unhealthy.
-pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: Millis) -> Result<(), Unwell> {
+pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: Millis) -> Result<(), CheckFailure> {
     let (words, ran) = call(host, target, verbs, Verb::Ask, within).await.map_err(|trouble| trouble.to_string())?;
     if let Some(script) = verbs.dead_if_lsb(ran.code)
         && host.has_lsb_header(script).await
@@ -121,7 +121,7 @@ pub async fn ask<H: Host>(host: &H, target: &Target, verbs: &dyn Verbs, within: 
         return Err(format!("{words}: the service is dead and its lock file exists (LSB status 2)").into());
     }
     let is_gone = verbs.is_gone(ran.code);
-    check_exit_code(verbs, Verb::Ask, &words, ran).map(|_| ()).map_err(|why| Unwell { why, is_gone })
+    check_exit_code(verbs, Verb::Ask, &words, ran).map(|_| ()).map_err(|why| CheckFailure { why, is_gone })
 }
 
 async fn run<H: Host>(
@@ -130,9 +130,9 @@ async fn run<H: Host>(
     verbs: &dyn Verbs,
     verb: Verb,
     within: Millis,
-) -> Result<Ran, Trouble> {
+) -> Result<Ran, OperationError> {
     let (words, ran) = call(host, target, verbs, verb, within).await?;
-    check_exit_code(verbs, verb, &words, ran).map_err(Trouble::Failed)
+    check_exit_code(verbs, verb, &words, ran).map_err(OperationError::Failed)
 }
 
 /// Runs the command for an action. Returns its command line and result, without interpreting the exit code.
@@ -142,13 +142,13 @@ async fn call<H: Host>(
     verbs: &dyn Verbs,
     verb: Verb,
     within: Millis,
-) -> Result<(String, Ran), Trouble> {
+) -> Result<(String, Ran), OperationError> {
     let command = verbs.command(verb);
     let words = command.join(" ");
     let ran = host.run(target.place(), spec(host, target, verbs, verb, command), within).await;
     let ran = ran.map_err(|trouble| match trouble {
-        Trouble::Failed(why) => Trouble::Failed(format!("{words}: {why}")),
-        Trouble::Refused(why) => Trouble::Refused(why),
+        OperationError::Failed(why) => OperationError::Failed(format!("{words}: {why}")),
+        OperationError::Refused(why) => OperationError::Refused(why),
     })?;
     Ok((words, ran))
 }

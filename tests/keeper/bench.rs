@@ -13,9 +13,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use pkgctl::config::Places;
-use pkgctl::engine::frame::{self, Frames};
+use pkgctl::engine::base::frame::{self, Frames};
 use pkgctl::engine::lease::{Fact, Learn, Message};
-use pkgctl::engine::state::DatagramKey;
+use pkgctl::engine::model::state::DatagramKey;
 use pkgctl::engine::{BootTime, ClusterId, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token};
 use pkgctl::host::clock::boot_now;
 use pkgctl::keeper_protocol::{

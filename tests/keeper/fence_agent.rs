@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use pkgctl::engine::fence::call::{CODE_OFF, CODE_ON, FenceSaid};
-use pkgctl::engine::fence::metadata::Metadata;
-use pkgctl::engine::fence::{FenceAction, FenceDevice, TIMEOUT_DEFAULT};
+use pkgctl::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome};
+use pkgctl::engine::membership::fence::metadata::Metadata;
+use pkgctl::engine::membership::fence::{FenceAction, FenceDevice, TIMEOUT_DEFAULT};
 use pkgctl::host::fence_agent::{Keep, run};
 use pkgctl::package::{Millis, NodeName};
 
@@ -31,13 +31,13 @@ fn device(options: &[(&str, &str)]) -> FenceDevice {
     }
 }
 
-async fn invoke(device: &FenceDevice, action: &str) -> FenceSaid {
+async fn invoke(device: &FenceDevice, action: &str) -> CommandOutcome {
     let input = device.input(&NodeName::new("n1").unwrap(), action);
     run(AGENT, &input, Duration::from_secs(60), Keep::End).await
 }
 
-fn code(said: &FenceSaid) -> i32 {
-    let FenceSaid::Ran { code, .. } = said else { panic!("{said:?}") };
+fn code(said: &CommandOutcome) -> i32 {
+    let CommandOutcome::Ran { code, .. } = said else { panic!("{said:?}") };
     *code
 }
 
@@ -47,7 +47,7 @@ async fn options_are_validated_against_a_real_agents_metadata() {
         return;
     }
     let said = run(AGENT, "action=metadata\n", Duration::from_secs(60), Keep::Beginning).await;
-    let FenceSaid::Ran { code: 0, output } = said else { panic!("{said:?}") };
+    let CommandOutcome::Ran { code: 0, output } = said else { panic!("{said:?}") };
     let metadata = Metadata::read(&output).expect("metadata");
     assert_eq!(metadata.problems(&device(&[("status_file", "/tmp/x"), ("verbose", "1")])), [""; 0]);
     let bad = metadata.problems(&device(&[("statusfile", "/tmp/x"), ("plague", "1")]));
@@ -77,7 +77,7 @@ async fn a_real_agents_error_output_is_kept() {
         return;
     }
     let said = invoke(&device(&[("status_file", "/no/such/directory/status"), ("power_timeout", "1")]), "on").await;
-    let FenceSaid::Ran { code, output } = said else { panic!("{said:?}") };
+    let CommandOutcome::Ran { code, output } = said else { panic!("{said:?}") };
     assert_ne!(code, 0);
     println!("it said: {output}");
     assert!(output.contains("/no/such/directory"), "{output}");

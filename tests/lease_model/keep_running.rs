@@ -8,9 +8,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use pkgctl::engine::base::codec;
 use pkgctl::engine::lease::coverage::{Coverage, Order, Report, Stage};
 use pkgctl::engine::lease::extension::Extension;
-use pkgctl::engine::{HolderTime, LogIndex, SessionId, codec};
+use pkgctl::engine::{HolderTime, LogIndex, SessionId};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
 const ONE_ACTOR: &str = "the owner never acts after a takeover";

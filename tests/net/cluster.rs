@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use pkgctl::engine::{ClusterId, LogIndex, NodeId, codec};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::{ClusterId, LogIndex, NodeId};
 use pkgctl::net::frame;
 use pkgctl::net::http::Caller;
 use pkgctl::net::identity::{Authority, ClientName, Credentials, PrivateKey, Subject};

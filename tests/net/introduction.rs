@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use pkgctl::engine::codec;
+use pkgctl::engine::base::codec;
 use pkgctl::net::frame;
 use pkgctl::net::introduction::{
     IntroductionError, Knock, Purpose, SharedSecret, ToCaller, ToListener, VERSION, ask_for_token,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use pkgctl::engine::lease::Message;
-use pkgctl::engine::state::DatagramKey;
+use pkgctl::engine::model::state::DatagramKey;
 use pkgctl::engine::{NodeId, Nonce};
 use pkgctl::net::datagram::{self, JOINER, Keys};
 use pkgctl::net::identity::credentials::fingerprint_pem;

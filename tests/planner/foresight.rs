@@ -9,12 +9,12 @@ mod switchovers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use pkgctl::engine::apply::apply;
-use pkgctl::engine::command::{Command, Entry, ReleaseOutcome, Reply, StopScope};
-use pkgctl::engine::event::Timeline;
-use pkgctl::engine::forecast::{Forecast, Supposition, forecast};
-use pkgctl::engine::planner::{self, Agreement, Observations, Step};
-use pkgctl::engine::state::{Cluster, Node, Ownership, Phase, Session, State, VoterLife};
-use pkgctl::engine::supervisor::{Duty, duty};
+use pkgctl::engine::lifecycle::supervisor::{Duty, duty};
+use pkgctl::engine::model::command::{Command, Entry, ReleaseOutcome, Reply, StopScope};
+use pkgctl::engine::model::state::{Cluster, Node, Ownership, Phase, Session, State, VoterLife};
+use pkgctl::engine::reporting::event::Timeline;
+use pkgctl::engine::scheduling::forecast::{Forecast, Scenario, forecast};
+use pkgctl::engine::scheduling::planner::{self, Agreement, Observations, Step};
 use pkgctl::engine::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
@@ -242,7 +242,7 @@ impl World {
             is_any.then(|| name(others[chance.index(others.len())])).into_iter().collect()
         };
         let (after, with, apart_from) = (some(150), some(150), some(250));
-        let wishes = Constraints {
+        let constraints = Constraints {
             placement: [Preference::Listed, Preference::Listed, Preference::Fewest, Preference::Free][chance.index(4)],
             priority: chance.index(4) as i32,
             needs: chance.chance(700).then(|| ("room".to_owned(), 1 + chance.below(5) as u32)).into_iter().collect(),
@@ -254,16 +254,16 @@ impl World {
         let nodes = nodes.join(", ");
         let text =
             format!("name = \"p{number}\"\nnodes = [{nodes}]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n");
-        Package { wishes, ..parse("p", &text).unwrap() }
+        Package { constraints, ..parse("p", &text).unwrap() }
     }
 
-    fn event(&mut self, packages: u64) -> Supposition {
+    fn event(&mut self, packages: u64) -> Scenario {
         let node = node(1 + self.chance.below(self.state.nodes.len() as u64));
         let number = 1 + self.chance.below(packages);
         let package = name(number);
         let drained = self.state.drained.keys().next().map(|id| self.state.nodes[id].name.clone());
-        Supposition::Said(match (self.chance.below(10), drained) {
-            (0..3, _) => return Supposition::NodeLost(node),
+        Scenario::Said(match (self.chance.below(10), drained) {
+            (0..3, _) => return Scenario::NodeLost(node),
             (3 | 4, Some(node)) => Command::UndrainNode { node },
             (3..6, _) => Command::DrainNode { node, until: None },
             (6, _) => Command::StopPackage { package, scope: StopScope::Owner },
@@ -283,16 +283,16 @@ impl World {
     }
 
     /// Applies the forecast event for real. Returns whether there is an outcome to compare.
-    fn carry_out(&mut self, supposed: &Supposition, predicted: &Result<Forecast, String>) -> Result<bool, String> {
+    fn carry_out(&mut self, supposed: &Scenario, predicted: &Result<Forecast, String>) -> Result<bool, String> {
         match (supposed, predicted) {
-            (Supposition::NodeLost(name), Ok(predicted)) => {
+            (Scenario::NodeLost(name), Ok(predicted)) => {
                 let session = self.state.node_named(name).and_then(|node| self.state.session_of(node));
                 let lost = session.filter(|_| predicted.majority);
                 self.seen.silent.extend(lost);
                 Ok(lost.is_some())
             }
-            (Supposition::NodeLost(_), Err(why)) => Err(format!("it was refused: {why}")),
-            (Supposition::Said(command), predicted) => match (self.commit(command.clone()), predicted) {
+            (Scenario::NodeLost(_), Err(why)) => Err(format!("it was refused: {why}")),
+            (Scenario::Said(command), predicted) => match (self.commit(command.clone()), predicted) {
                 (Reply::Rejected(why), Err(said)) if why.to_string() == *said => Ok(false),
                 (Reply::Rejected(_), _) | (_, Err(_)) => {
                     Err("it was refused, and was to be taken, or otherwise".to_owned())

@@ -8,22 +8,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use pkgctl::engine::command::StopScope;
-use pkgctl::engine::event::Timeline;
-use pkgctl::engine::everywhere::{LocalHealth, LocalReport};
-use pkgctl::engine::fence::{Awaiting, FenceAction, FenceDevice, TIMEOUT_DEFAULT};
-use pkgctl::engine::forecast::{Supposition, forecast};
-use pkgctl::engine::interfaces::DeadInterfaces;
-use pkgctl::engine::level::ProgramVersion;
-use pkgctl::engine::maintenance::{Directive, NodeMaintenance, Scope};
-use pkgctl::engine::planner::{Agreement, Observations, plan};
-use pkgctl::engine::reason::Reason;
-use pkgctl::engine::retry::Failures;
-use pkgctl::engine::standalone::{Confirmation, Former, Standalone};
-use pkgctl::engine::state::{
+use pkgctl::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
+use pkgctl::engine::membership::fence::{Awaiting, FenceAction, FenceDevice, TIMEOUT_DEFAULT};
+use pkgctl::engine::membership::standalone::{Confirmation, Former, Standalone};
+use pkgctl::engine::model::command::StopScope;
+use pkgctl::engine::model::level::ProgramVersion;
+use pkgctl::engine::model::state::{
     Cluster, DatagramKey, Desired, Eligibility, Ending, Node, Ownership, PackageEntry, Phase, PhaseReport, Session,
     State, VoterLife,
 };
+use pkgctl::engine::network::interfaces::DeadInterfaces;
+use pkgctl::engine::reporting::event::Timeline;
+use pkgctl::engine::reporting::reason::Reason;
+use pkgctl::engine::scheduling::forecast::{Scenario, forecast};
+use pkgctl::engine::scheduling::maintenance::{Directive, NodeMaintenance, Scope};
+use pkgctl::engine::scheduling::planner::{Agreement, Observations, plan};
+use pkgctl::engine::scheduling::retry::Failures;
 use pkgctl::engine::{
     ClusterId, Command, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
@@ -34,20 +34,20 @@ use pkgctl::package::{
 
 fn condition_of(word: &str) -> LocalHealth {
     match word {
-        "coming" => LocalHealth::Coming,
-        "well" => LocalHealth::Well,
-        "ill" => LocalHealth::Ill,
+        "coming" => LocalHealth::Starting,
+        "well" => LocalHealth::Healthy,
+        "ill" => LocalHealth::Unhealthy,
         _ => panic!("no condition: {word}"),
     }
 }
 
 #[derive(Default)]
-struct Scenario {
+struct Script {
     state: State,
     seen: Observations,
 }
 
-impl Scenario {
+impl Script {
     fn new() -> Self {
         let cluster = Cluster {
             id: ClusterId(1),
@@ -162,33 +162,33 @@ impl Scenario {
                 };
                 self.entry(package).definition.resources.push(resource);
             }
-            ["priority", package, number] => self.wishes(package).priority = number.parse().unwrap(),
+            ["priority", package, number] => self.constraints(package).priority = number.parse().unwrap(),
             ["placement", package, word] => {
-                self.wishes(package).placement = match *word {
+                self.constraints(package).placement = match *word {
                     "fewest" => Preference::Fewest,
                     "free" => Preference::Free,
                     _ => panic!("no placement: {word}"),
                 }
             }
             ["failback", package, word, "after", time] => {
-                let wishes = self.wishes(package);
-                (wishes.failback, wishes.failback_after) = (word.parse().unwrap(), time.parse().unwrap());
+                let constraints = self.constraints(package);
+                (constraints.failback, constraints.failback_after) = (word.parse().unwrap(), time.parse().unwrap());
             }
             ["needs", package, capacity, count] => {
-                self.wishes(package).needs.insert((*capacity).to_owned(), count.parse().unwrap());
+                self.constraints(package).needs.insert((*capacity).to_owned(), count.parse().unwrap());
             }
             ["has", name, capacity, count] => {
                 let node = self.id(name);
                 self.state.capacities.entry(node).or_default().insert((*capacity).to_owned(), count.parse().unwrap());
             }
             ["apart", package, "from", other] => {
-                self.wishes(package).apart_from.push(PackageName::new(*other).unwrap());
+                self.constraints(package).apart_from.push(PackageName::new(*other).unwrap());
             }
             [key @ ("after" | "with"), package, base] => {
                 let name = PackageName::new(*base).unwrap();
                 self.entry(base).needed_by.insert(PackageName::new(*package).unwrap());
-                let wishes = self.wishes(package);
-                let list = if *key == "after" { &mut wishes.after } else { &mut wishes.with };
+                let constraints = self.constraints(package);
+                let list = if *key == "after" { &mut constraints.after } else { &mut constraints.with };
                 list.push(name);
             }
             ["maintenance", what, "by", by, "until", ms] => {
@@ -350,7 +350,7 @@ impl Scenario {
                 name: PackageName::new(name).unwrap(),
                 description: String::new(),
                 nodes,
-                wishes: Constraints::default(),
+                constraints: Constraints::default(),
                 resources: vec![],
             },
             revision: LogIndex(1),
@@ -414,8 +414,8 @@ impl Scenario {
         self.state.packages.get_mut(&PackageName::new(package).unwrap()).expect("no such package line")
     }
 
-    fn wishes(&mut self, package: &str) -> &mut Constraints {
-        &mut self.entry(package).definition.wishes
+    fn constraints(&mut self, package: &str) -> &mut Constraints {
+        &mut self.entry(package).definition.constraints
     }
 
     fn owner(&mut self, package: &str, name: &str, token: u64) {
@@ -445,21 +445,19 @@ fn fence_action(word: &str) -> FenceAction {
 }
 
 /// Renders the forecast for a `suppose` line, without changing the scenario.
-fn supposed(scenario: &Scenario, words: &[&str]) -> String {
+fn supposed(scenario: &Script, words: &[&str]) -> String {
     let node = |name: &str| NodeName::new(name).unwrap();
     let package = |name: &str| PackageName::new(name).unwrap();
     let change = match words {
-        [name, "is", "lost"] => Supposition::NodeLost(node(name)),
-        ["run", name] => Supposition::Said(Command::RunPackage { package: package(name), node: None }),
-        ["stop", name] => Supposition::Said(Command::StopPackage { package: package(name), scope: StopScope::Owner }),
-        ["work", "on", name] => Supposition::Said(Command::BeginMaintenance {
+        [name, "is", "lost"] => Scenario::NodeLost(node(name)),
+        ["run", name] => Scenario::Said(Command::RunPackage { package: package(name), node: None }),
+        ["stop", name] => Scenario::Said(Command::StopPackage { package: package(name), scope: StopScope::Owner }),
+        ["work", "on", name] => Scenario::Said(Command::BeginMaintenance {
             scope: Scope::Package(package(name)),
             until: Some(WallMillis(1_000_000)),
         }),
-        ["drain", name] => Supposition::Said(Command::DrainNode { node: node(name), until: None }),
-        ["halt", name] => {
-            Supposition::Said(Command::StopPackage { package: package(name), scope: StopScope::Everywhere })
-        }
+        ["drain", name] => Scenario::Said(Command::DrainNode { node: node(name), until: None }),
+        ["halt", name] => Scenario::Said(Command::StopPackage { package: package(name), scope: StopScope::Everywhere }),
         _ => panic!("nothing to suppose: {words:?}"),
     };
     let forecast = match forecast(&scenario.state, &scenario.seen, &change, "root") {
@@ -476,7 +474,7 @@ fn supposed(scenario: &Scenario, words: &[&str]) -> String {
     text
 }
 
-fn answer(scenario: &Scenario) -> String {
+fn answer(scenario: &Script) -> String {
     let plan = plan(&scenario.state, &scenario.seen);
     let mut text = String::new();
     for decision in &plan.decisions {
@@ -493,7 +491,7 @@ fn answer(scenario: &Scenario) -> String {
 
 /// The file with every `plan` and `suppose` block replaced by the actual output.
 fn replay(text: &str) -> String {
-    let mut scenario = Scenario::new();
+    let mut scenario = Script::new();
     let (mut out, mut skipping) = (String::new(), false);
     for line in text.lines() {
         if line.trim() == "plan" {

@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::testbed::{Node, PATIENCE, Testbed};
 use openraft::AsyncRuntime;
 use openraft::async_runtime::Instant;
+use pkgctl::engine::base::codec;
 use pkgctl::engine::kv::VALUE_MAX_BYTES;
 use pkgctl::engine::lease::{Knowledge, Learn};
-use pkgctl::engine::{FOUNDER, Level, LogIndex, NodeId, Profile, Reply, State, WallMillis, codec};
+use pkgctl::engine::{FOUNDER, Level, LogIndex, NodeId, Profile, Reply, State, WallMillis};
 use pkgctl::raft::record::{LogMark, Vote};
 use pkgctl::raft::store::snapshot::{Snapshot, SnapshotHead};
 use pkgctl::raft::wire::{Answer, SnapshotPart, SnapshotTaken};
@@ -409,7 +410,7 @@ async fn a_restarted_voter_does_not_vote_immediately<Rt: AsyncRuntime>(testbed: 
             transfer: bool,
         }
         let vote = pkgctl::raft::record::Vote { term: 0, node: N3, committed: false };
-        let body = pkgctl::engine::codec::encode(&Ask { vote, last: None, transfer: false });
+        let body = pkgctl::engine::base::codec::encode(&Ask { vote, last: None, transfer: false });
         let answer = node.serve(N3, pkgctl::raft::PeerCall::Vote, body, pkgctl::engine::WallMillis(0)).await;
         String::from_utf8_lossy(&answer).contains("does not vote yet")
     };

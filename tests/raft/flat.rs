@@ -108,7 +108,7 @@ fn measure_the_memory_for_a_snapshot_of_a_large_state() {
             testbed.compact(&node).await;
             let took = began.elapsed();
             let made = peak_bytes().saturating_sub(resident);
-            let whole = pkgctl::engine::codec::seal(&*node.state());
+            let whole = pkgctl::engine::base::codec::seal(&*node.state());
             let encoded = peak_bytes().saturating_sub(resident_bytes() - whole.len() as u64);
             println!(
                 "{keys:8}  {value_bytes:5}  {:>19}  {:>12}  {:>10}  {:>17}  {:>17}",

@@ -9,9 +9,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use openraft::AsyncRuntime;
-use pkgctl::engine::command::{Command, Entry, NewNode};
 use pkgctl::engine::kv::{Change, Key, Txn};
-use pkgctl::engine::state::Cluster;
+use pkgctl::engine::model::command::{Command, Entry, NewNode};
+use pkgctl::engine::model::state::Cluster;
 use pkgctl::engine::{ClusterId, FOUNDER, LogIndex, NodeId, Profile, State, WallMillis};
 use pkgctl::raft::compact::{KEPT_ENTRIES, KEPT_MAX_BYTES, SNAPSHOT_PERIOD_DEFAULT};
 use pkgctl::raft::store::disk::{Disk, Part, RealDisk};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use pkgctl::config;
-use pkgctl::engine::notice::EVENTS;
+use pkgctl::engine::reporting::notice::EVENTS;
 use pkgctl::package::check;
 use pkgctl::package::kind::ocf::not_here::NOT_HERE;
 use pkgctl::package::kind::{KINDS, program};

@@ -16,11 +16,12 @@ use self::timing::PowerCut;
 use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::fence::levels::{attempt_limit, by_level, combine, reports_power, unusable};
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
-use crate::engine::{Command, LogIndex, NodeId, Reply, codec};
+use crate::engine::base::codec;
+use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome, FenceAsk, FenceVerb};
+use crate::engine::membership::fence::levels::{attempt_limit, by_level, combine, reports_power, unusable};
+use crate::engine::membership::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
+use crate::engine::model::command::Entry;
+use crate::engine::{Command, LogIndex, NodeId, Reply};
 use crate::package::{Millis, NodeName};
 use crate::raft::Consensus;
 use crate::raft::peers::{PeerCall, Peers};
@@ -134,14 +135,14 @@ impl<P: Platform> Fencer<P> {
             let within = attempt_limit(&devices).duration() + ANSWER_MARGIN + BEGIN_APPLY_TIMEOUT;
             match self.call_agent(executor, &AgentRequest::EndNode { node, action, begun }, within).await {
                 Ok(AgentResponse::Fence(said)) => said,
-                Ok(AgentResponse::No { why }) | Err(why) => FenceSaid::Failed { why },
-                Ok(_) => FenceSaid::Failed { why: "unexpected response from the node".to_owned() },
+                Ok(AgentResponse::No { why }) | Err(why) => CommandOutcome::Failed { why },
+                Ok(_) => CommandOutcome::Failed { why: "unexpected response from the node".to_owned() },
             }
         };
         match answer {
-            FenceSaid::Ran { code: CODE_FENCED, .. } => ExecutorOutcome::Fenced,
-            FenceSaid::Absent => ExecutorOutcome::Absent,
-            other @ (FenceSaid::Ran { .. } | FenceSaid::Failed { .. }) => {
+            CommandOutcome::Ran { code: CODE_FENCED, .. } => ExecutorOutcome::Fenced,
+            CommandOutcome::Absent => ExecutorOutcome::Absent,
+            other @ (CommandOutcome::Ran { .. } | CommandOutcome::Failed { .. }) => {
                 ExecutorOutcome::Failed(other.expect(action.word(), CODE_FENCED).err().unwrap_or_default())
             }
         }
@@ -149,16 +150,16 @@ impl<P: Platform> Fencer<P> {
 
     /// Fences a node from this one, and confirms an `off` action with `status`. Refuses unless the log shows the
     /// attempt in progress, and never fences this node itself.
-    pub(crate) async fn fence_from_here(&self, node: NodeId, action: FenceAction, begun: LogIndex) -> FenceSaid {
+    pub(crate) async fn fence_from_here(&self, node: NodeId, action: FenceAction, begun: LogIndex) -> CommandOutcome {
         if node == self.me {
-            return FenceSaid::Failed { why: "a node never fences itself".to_owned() };
+            return CommandOutcome::Failed { why: "a node never fences itself".to_owned() };
         }
         if self.consensus.applied(begun, BEGIN_APPLY_TIMEOUT).await.is_err() {
-            return FenceSaid::Failed {
+            return CommandOutcome::Failed {
                 why: format!("this node has not received the fencing request yet (log entry {begun})"),
             };
         }
-        let delay = self.consensus.read(|state| state.fence_devices.get(&node).map(|device| device.delay));
+        let delay = self.consensus.read(|state| state.first_fence_device(node).map(|device| device.delay));
         if let Some(delay) = delay.filter(|delay| *delay > Millis(0)) {
             P::Rt::sleep(delay.duration()).await;
         }
@@ -195,9 +196,9 @@ impl<P: Platform> Fencer<P> {
                 }
                 Ok(()) | Err(_) => return cut,
             }
-            is_absent &= cut.said == FenceSaid::Absent;
+            is_absent &= cut.said == CommandOutcome::Absent;
         }
-        if is_absent { PowerCut::untimed(FenceSaid::Absent) } else { PowerCut::failed(failures.join("; ")) }
+        if is_absent { PowerCut::untimed(CommandOutcome::Absent) } else { PowerCut::failed(failures.join("; ")) }
     }
 
     /// Fences through the devices of one level. Rebooting outlets in turn would never cut the power, so all go off first.
@@ -218,7 +219,7 @@ impl<P: Platform> Fencer<P> {
         }
         let off = FenceAction::Off.word();
         let status = FenceVerb::Status.word();
-        let mut ended = FenceSaid::Absent;
+        let mut ended = CommandOutcome::Absent;
         for (index, LeveledDevice { device, .. }) in level.iter().enumerate() {
             ended = self.run(device, name, off, device.timeout).await;
             if ended.expect(off, CODE_FENCED).is_err() {
@@ -249,7 +250,7 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// Runs a fence agent locally with an action that does not fence a node.
-    pub(crate) async fn answer(&self, ask: FenceAsk) -> FenceSaid {
+    pub(crate) async fn answer(&self, ask: FenceAsk) -> CommandOutcome {
         match ask {
             FenceAsk::Metadata { agent } => {
                 let input = "action=metadata\n".to_owned();
@@ -257,11 +258,11 @@ impl<P: Platform> Fencer<P> {
             }
             FenceAsk::Run { node, verb } => {
                 let Some((name, devices)) = self.devices(node) else {
-                    return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
+                    return CommandOutcome::Failed { why: "the node has no fence device".to_owned() };
                 };
                 if verb == FenceVerb::Status {
                     let status = self.power_status(node, &name, &devices).await;
-                    if matches!(status, FenceSaid::Ran { code: CODE_ON, .. }) {
+                    if matches!(status, CommandOutcome::Ran { code: CODE_ON, .. }) {
                         self.successes.record(node, self.platform.now());
                     }
                     return status;
@@ -276,11 +277,11 @@ impl<P: Platform> Fencer<P> {
             }
             FenceAsk::HasPower { node } => {
                 let Some((name, devices)) = self.devices(node) else {
-                    return FenceSaid::Failed { why: "the node has no fence device".to_owned() };
+                    return CommandOutcome::Failed { why: "the node has no fence device".to_owned() };
                 };
                 let results = self.query(&devices, &name, FenceVerb::Status).await;
                 if reports_power(&devices, &results, &self.consensus.read(|state| state.distrusted_levels(node))) {
-                    return FenceSaid::Ran { code: CODE_ON, output: String::new() };
+                    return CommandOutcome::Ran { code: CODE_ON, output: String::new() };
                 }
                 combine(&devices, FenceVerb::Status, results)
             }
@@ -288,7 +289,12 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// The result of each device.
-    pub(crate) async fn query(&self, devices: &[LeveledDevice], name: &NodeName, verb: FenceVerb) -> Vec<FenceSaid> {
+    pub(crate) async fn query(
+        &self,
+        devices: &[LeveledDevice],
+        name: &NodeName,
+        verb: FenceVerb,
+    ) -> Vec<CommandOutcome> {
         let limit = match verb {
             FenceVerb::On => ON_MAX,
             FenceVerb::Status | FenceVerb::Monitor => QUERY_TIMEOUT,
@@ -298,7 +304,7 @@ impl<P: Platform> Fencer<P> {
             let run = self.run(&one.device, name, verb.word(), one.device.timeout.min(limit));
             async move {
                 match refusal {
-                    Some(why) => FenceSaid::Failed { why },
+                    Some(why) => CommandOutcome::Failed { why },
                     None => run.await,
                 }
             }
@@ -307,7 +313,7 @@ impl<P: Platform> Fencer<P> {
     }
 
     /// Runs [`Self::answer`] on the given member.
-    pub(crate) async fn answer_on(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
+    pub(crate) async fn answer_on(&self, member: NodeId, ask: FenceAsk) -> CommandOutcome {
         if member == self.me {
             return self.answer(ask).await;
         }
@@ -320,18 +326,18 @@ impl<P: Platform> Fencer<P> {
         let within = at_most.duration() + ANSWER_MARGIN;
         match self.call_agent(member, &AgentRequest::Fence(ask), within).await {
             Ok(AgentResponse::Fence(said)) => said,
-            Ok(AgentResponse::No { why }) | Err(why) => FenceSaid::Failed { why },
-            Ok(_) => FenceSaid::Failed { why: "unexpected response from the node".to_owned() },
+            Ok(AgentResponse::No { why }) | Err(why) => CommandOutcome::Failed { why },
+            Ok(_) => CommandOutcome::Failed { why: "unexpected response from the node".to_owned() },
         }
     }
 
-    async fn run(&self, device: &FenceDevice, name: &NodeName, action: &str, within: Millis) -> FenceSaid {
+    async fn run(&self, device: &FenceDevice, name: &NodeName, action: &str, within: Millis) -> CommandOutcome {
         let agent = device.agent.clone();
         let input = device.input(name, action);
         match self.platform.run_fence_agent(agent, input, within.duration(), false).await {
-            FenceSaid::Absent => FenceSaid::Absent,
-            FenceSaid::Ran { code, output } => FenceSaid::Ran { code, output: device.censor(&output) },
-            FenceSaid::Failed { why } => FenceSaid::Failed { why: device.censor(&why) },
+            CommandOutcome::Absent => CommandOutcome::Absent,
+            CommandOutcome::Ran { code, output } => CommandOutcome::Ran { code, output: device.censor(&output) },
+            CommandOutcome::Failed { why } => CommandOutcome::Failed { why: device.censor(&why) },
         }
     }
 

@@ -8,12 +8,12 @@ use super::Fencer;
 use crate::agent::ask::AgentRequest;
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::fence::LeveledDevice;
-use crate::engine::fence::call::{CODE_ON, FenceSaid, FenceVerb};
-use crate::engine::fence::distrust::PowerTest;
-use crate::engine::fence::levels::{by_level, combine};
-use crate::engine::marker::Author;
+use crate::engine::membership::fence::LeveledDevice;
+use crate::engine::membership::fence::call::{CODE_ON, CommandOutcome, FenceVerb};
+use crate::engine::membership::fence::distrust::PowerTest;
+use crate::engine::membership::fence::levels::{by_level, combine};
+use crate::engine::model::command::Entry;
+use crate::engine::reporting::marker::Author;
 use crate::engine::{Command, Feature, NodeId, SessionId};
 use crate::package::NodeName;
 
@@ -28,11 +28,11 @@ impl<P: Platform> Fencer<P> {
         node: NodeId,
         name: &'a NodeName,
         devices: &'a [LeveledDevice],
-    ) -> BoxFuture<'a, FenceSaid> {
+    ) -> BoxFuture<'a, CommandOutcome> {
         Box::pin(self.test_power_status(node, name, devices))
     }
 
-    async fn test_power_status(&self, node: NodeId, name: &NodeName, devices: &[LeveledDevice]) -> FenceSaid {
+    async fn test_power_status(&self, node: NodeId, name: &NodeName, devices: &[LeveledDevice]) -> CommandOutcome {
         let before = self.responding_session(node).await;
         let results = self.query(devices, name, FenceVerb::Status).await;
         let test = PowerTest::new(devices, &results);
@@ -51,7 +51,9 @@ impl<P: Platform> Fencer<P> {
         let distrust: Option<Vec<String>> =
             self.consensus.read(|state| by_level(devices).map(|level| state.distrust(node, level)).collect());
         match (combine(devices, FenceVerb::Status, results), distrust.and_then(|all| all.into_iter().next())) {
-            (FenceSaid::Ran { code: CODE_ON, .. }, Some(why)) if before.is_some() => FenceSaid::Failed { why },
+            (CommandOutcome::Ran { code: CODE_ON, .. }, Some(why)) if before.is_some() => {
+                CommandOutcome::Failed { why }
+            }
             (result, _) => result,
         }
     }

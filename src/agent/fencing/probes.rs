@@ -9,9 +9,9 @@ use futures::lock::Mutex;
 use super::Fencer;
 use crate::agent::platform::Platform;
 use crate::engine::apply::clip;
-use crate::engine::fence::LeveledDevice;
-use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::output::quoted;
+use crate::engine::membership::fence::LeveledDevice;
+use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome, FenceAsk, FenceVerb};
+use crate::engine::reporting::output::quoted;
 use crate::engine::{Feature, NodeId, VoterTime};
 use crate::package::PackageName;
 
@@ -41,7 +41,7 @@ impl Successes {
 struct FenceProbe {
     devices: Vec<LeveledDevice>,
     at: VoterTime,
-    result: FenceSaid,
+    result: CommandOutcome,
     was_distrusted: bool,
 }
 
@@ -59,7 +59,8 @@ impl FenceProbes {
         let mut probes = self.0.lock().await;
         let now = fencer.platform.now();
         let is_current = |known: &FenceProbe| {
-            let is_disputed = known.was_distrusted || matches!(known.result, FenceSaid::Ran { code: CODE_OFF, .. });
+            let is_disputed =
+                known.was_distrusted || matches!(known.result, CommandOutcome::Ran { code: CODE_OFF, .. });
             let lifetime = if is_disputed { DISTRUSTED_REPEAT_AFTER } else { REPEAT_AFTER };
             let is_repaired =
                 known.result.expect("status", CODE_ON).is_err() && fencer.successes.is_since(node, known.at);
@@ -78,13 +79,13 @@ impl FenceProbes {
         }
         let is_recorded = fencer.consensus.read(|state| state.supports(Feature::FenceReadiness));
         let why = distrust().or(match &probes.get(&node)?.result {
-            FenceSaid::Ran { code: CODE_ON, .. } => None,
+            CommandOutcome::Ran { code: CODE_ON, .. } => None,
             // The owner may just have lost power.
-            FenceSaid::Ran { code: CODE_OFF, .. } if is_recorded => None,
-            FenceSaid::Ran { code: CODE_OFF, .. } => Some("it reports the owner as powered off".to_owned()),
-            FenceSaid::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(output))),
-            FenceSaid::Absent => Some("the fence agent is not installed".to_owned()),
-            FenceSaid::Failed { why } => Some(why.clone()),
+            CommandOutcome::Ran { code: CODE_OFF, .. } if is_recorded => None,
+            CommandOutcome::Ran { code: CODE_OFF, .. } => Some("it reports the owner as powered off".to_owned()),
+            CommandOutcome::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(output))),
+            CommandOutcome::Absent => Some("the fence agent is not installed".to_owned()),
+            CommandOutcome::Failed { why } => Some(why.clone()),
         });
         why.map(|why| {
             clip(&format!(

@@ -7,27 +7,27 @@ use futures::future::{BoxFuture, join_all};
 use super::Fencer;
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::fence::LeveledDevice;
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::marker::Author;
+use crate::engine::membership::fence::LeveledDevice;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::model::command::Entry;
+use crate::engine::reporting::marker::Author;
 use crate::engine::{Command, Feature, NodeId, State, VoterTime};
 use crate::package::Millis;
 
 /// The result of [`Fencer::cut_power`].
 pub(crate) struct PowerCut {
-    pub said: FenceSaid,
+    pub said: CommandOutcome,
     /// When the last `off` returned, if `status` has verified it.
     pub(super) off_at: Option<VoterTime>,
 }
 
 impl PowerCut {
-    pub(super) fn untimed(said: FenceSaid) -> Self {
+    pub(super) fn untimed(said: CommandOutcome) -> Self {
         Self { said, off_at: None }
     }
 
     pub(crate) fn failed(why: impl Into<String>) -> Self {
-        Self::untimed(FenceSaid::Failed { why: why.into() })
+        Self::untimed(CommandOutcome::Failed { why: why.into() })
     }
 }
 

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
     use crate::agent::node::self_report::have_keys;
     use crate::agent::node::self_report::tests::{founded, say};
-    use crate::engine::state::DatagramKey;
+    use crate::engine::model::state::DatagramKey;
     use crate::engine::{Command, FOUNDER, LogIndex, Nonce};
 
     const LIFE: Nonce = Nonce(5);

@@ -85,8 +85,7 @@ fn uses_source_for(state: &State) -> bool {
 
 /// The names and addresses of all fence devices and of the servers of all network mounts.
 fn hosts(state: &State) -> BTreeSet<String> {
-    let added = state.added_fence_devices.values().flatten().map(|added| &added.device);
-    let options = state.fence_devices.values().chain(added).flat_map(|device| &device.options);
+    let options = state.all_fence_devices().flat_map(|device| &device.options);
     let devices = options.filter_map(|(option, value)| host_in(option, value));
     let resources = state.packages.values().flat_map(|entry| &entry.definition.resources);
     let servers = resources.filter_map(|resource| match resource.hold() {

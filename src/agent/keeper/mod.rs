@@ -26,7 +26,7 @@ use super::platform::Platform;
 use super::schedule::Timer;
 use crate::api::local::Local;
 use crate::engine::lease::{Knowledge, Learn};
-use crate::engine::level::program_version;
+use crate::engine::model::level::program_version;
 use crate::engine::{SessionId, VoterTime};
 use crate::keeper_protocol::{Exit, LeaseView, OLDEST_VERSION, RunningKind, ToKeeper, UPGRADES, Welcome};
 use crate::package::{Millis, PackageName};

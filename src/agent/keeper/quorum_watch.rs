@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::engine::event::QuorumLoss;
-use crate::engine::tolerance::Tolerance;
+use crate::engine::membership::tolerance::Tolerance;
+use crate::engine::reporting::event::QuorumLoss;
 use crate::engine::{NodeId, SessionId, State, VoterTime};
 use crate::keeper_protocol::LeaseView;
 use crate::package::NodeName;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::engine::backoff::Backoff;
-use crate::engine::state::State;
+use crate::engine::base::backoff::Backoff;
+use crate::engine::model::state::State;
 use crate::engine::{NodeId, SessionId, VoterTime};
 use crate::keeper_protocol::LeaseView;
 
@@ -152,8 +152,8 @@ impl SessionTracker {
 mod tests {
     use super::*;
     use crate::agent::node::self_report::tests::{founded, say};
-    use crate::engine::command::Command;
-    use crate::engine::placement::{Barred, Obstacle};
+    use crate::engine::model::command::Command;
+    use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle};
     use crate::engine::{FOUNDER, Nonce};
     use crate::package::Millis;
 
@@ -187,7 +187,7 @@ mod tests {
         assert_ne!(first, second);
         let none = BTreeSet::new();
         let newest = session_tracker.newest();
-        let barred = Barred::new(newest, &none, &none, &none);
+        let barred = ExcludedNodes::new(newest, &none, &none, &none);
         assert_eq!((barred.get(first), barred.get(second)), (None, Some(Obstacle::Arriving)), "not looked at yet");
         session_tracker.update(&state, other, None, at(100));
         assert_eq!(session_tracker.newest(), Some(second));

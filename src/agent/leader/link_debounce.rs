@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::engine::interfaces::DeadInterfaces;
+use crate::engine::network::interfaces::DeadInterfaces;
 use crate::engine::{NodeId, VoterTime};
 
 /// Reports of the same failure arrive within this time.

@@ -11,7 +11,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::state::Desired;
+use crate::engine::model::state::Desired;
 use crate::engine::{NodeId, SessionId, State};
 use crate::keeper_protocol::{Op, OperationOutcome};
 

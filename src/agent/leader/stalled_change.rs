@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::engine::VoterTime;
-use crate::engine::planner::{ChangeStep, Waits};
+use crate::engine::scheduling::planner::{ChangeStep, Waits};
 
 /// How long a change must wait in one step before it is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(2);

@@ -11,9 +11,9 @@ use crate::agent::event_loop::Event;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::fence::FenceAction;
 use crate::engine::lease::{Collector, Retirement};
-use crate::engine::planner::{Decision, Step};
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::scheduling::planner::{Decision, Step};
 use crate::engine::{Command, LogIndex, NodeId, SessionId, SetId};
 use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 

@@ -10,8 +10,9 @@ use super::{Leader, LeaderEvent, Term};
 use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
-use crate::engine::level::ProgramVersion;
-use crate::engine::{Level, NodeId, VoterTime, codec};
+use crate::engine::base::codec;
+use crate::engine::model::level::ProgramVersion;
+use crate::engine::{Level, NodeId, VoterTime};
 use crate::raft::peers::{PeerCall, Peers};
 
 /// Polling interval for a member that is up to date. It could still be downgraded.

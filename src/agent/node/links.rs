@@ -11,7 +11,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::apply::clip;
-use crate::engine::links::{LinkReport, Path};
+use crate::engine::network::links::{LinkReport, Path};
 use crate::engine::{Command, Feature, NodeId, State};
 
 /// The pause between two rounds of probes.

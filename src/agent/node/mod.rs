@@ -25,7 +25,7 @@ use super::context::{Context, MAJORITY_WITHIN, Pass};
 use super::keeper::KeeperConnection;
 use super::platform::Platform;
 use super::schedule::Task;
-use crate::engine::links::LinkReport;
+use crate::engine::network::links::LinkReport;
 use crate::engine::{Command, State, VoterTime};
 use crate::keeper_protocol::{ToKeeper, Welcome};
 

@@ -17,7 +17,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::{Task, Timer};
-use crate::engine::peer_report::PeerReport;
+use crate::engine::membership::peer_report::PeerReport;
 use crate::engine::{Command, Feature, NodeId, State, VoterTime};
 use crate::package::addresses;
 

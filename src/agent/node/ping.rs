@@ -11,7 +11,7 @@ use super::{NodeEvent, NodeReports};
 use crate::agent::context::{Pass, packages_of};
 use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
-use crate::engine::interfaces::DeadInterfaces;
+use crate::engine::network::interfaces::DeadInterfaces;
 use crate::engine::{NodeId, State};
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::ping::Pings;
+use crate::engine::access::keys::KeyStep;
 use crate::engine::apply::matches_clipped;
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
-use crate::engine::keys::KeyStep;
-use crate::engine::state::{PackageEntry, Watchdog};
+use crate::engine::model::state::{PackageEntry, Watchdog};
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::{Command, Feature, NodeId, Nonce, SessionId, State};
 use crate::keeper_protocol::LeaseView;
 
@@ -24,7 +24,7 @@ pub(crate) fn status_line(state: &State, me: NodeId, leader: Option<NodeId>, lea
         Some(lease) if lease.is_live() => "lease held",
         Some(_) => "no lease",
     };
-    let owns = |entry: &&PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == me);
+    let owns = |entry: &&PackageEntry| entry.is_owned_by(me);
     let owned = state.packages.values().filter(owns).count();
     let plural = if owned == 1 { "" } else { "s" };
     format!("{leader}, {lease}, owns {owned} package{plural}")
@@ -84,7 +84,7 @@ pub(super) fn watchdog(state: &State, me: NodeId, lease: &LeaseView) -> Option<C
         (Some(_), None) | (None, Some(_)) => false,
     };
     let member = state.nodes.contains_key(&me);
-    (member && !as_stated).then(|| Command::SayWatchdog { node: me, watchdog: lease.watchdog.clone() })
+    (member && !as_stated).then(|| Command::ReportWatchdog { node: me, watchdog: lease.watchdog.clone() })
 }
 
 /// Reports failed interfaces and address conflicts if they differ from the log. Requires level 2.
@@ -95,7 +95,7 @@ pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &P
     let as_stated = state.interfaces.get(&me).map_or(dead.is_empty(), |stated| *stated == dead)
         && state.contested.get(&me).map_or(contested.is_empty(), |stated| *stated == contested);
     let may = state.supports(Feature::InterfaceReports) && state.nodes.contains_key(&me);
-    (may && !as_stated).then_some(Command::SayInterfaces { node: me, dead, contested })
+    (may && !as_stated).then_some(Command::ReportInterfaces { node: me, dead, contested })
 }
 
 /// Interval at which a shutdown announcement is renewed. Without renewal, it expires after two minutes.
@@ -110,13 +110,13 @@ pub(super) fn announce_shutdown(state: &State, session: Option<SessionId>, is_re
     let session = session?;
     let announced = state.ending.get(&session);
     let stops = announced.is_some_and(|ending| ending.stops);
-    (announced.is_none() || is_renewal_due).then_some(Command::SayEnding { session, ends: true, stops })
+    (announced.is_none() || is_renewal_due).then_some(Command::ReportShutdown { session, ends: true, stops })
 }
 
 /// Reports this node's plain HTTP address if it differs from the log.
 pub(super) fn http(state: &State, me: NodeId, address: Option<SocketAddr>) -> Option<Command> {
     let stale = state.nodes.contains_key(&me) && state.http.get(&me).copied() != address;
-    stale.then_some(Command::SayHttp { node: me, address })
+    stale.then_some(Command::ReportHttp { node: me, address })
 }
 
 /// Reports whether this node has a notification target, if that differs from the log.
@@ -140,11 +140,11 @@ pub(crate) mod tests {
     use super::*;
     use crate::engine::Level;
     use crate::engine::apply;
-    use crate::engine::command::Entry;
-    use crate::engine::command::NewNode;
-    use crate::engine::event::TEXT_MAX_BYTES;
-    use crate::engine::state::Ending;
-    use crate::engine::state::{Cluster, DatagramKey};
+    use crate::engine::model::command::Entry;
+    use crate::engine::model::command::NewNode;
+    use crate::engine::model::state::Ending;
+    use crate::engine::model::state::{Cluster, DatagramKey};
+    use crate::engine::reporting::event::TEXT_MAX_BYTES;
     use crate::engine::{ClusterId, FOUNDER, LogIndex, Profile, WallMillis};
     use crate::package::Millis;
 
@@ -208,7 +208,7 @@ pub(crate) mod tests {
         let session = SessionId(9);
         assert_eq!(announce_shutdown(&state, Some(session), false), None, "not every member can read it");
         state.level = Level::SECOND;
-        let says = |stops| Some(Command::SayEnding { session, ends: true, stops });
+        let says = |stops| Some(Command::ReportShutdown { session, ends: true, stops });
         assert_eq!(announce_shutdown(&state, Some(session), false), says(false));
         // The wall-clock timestamp of the announcement must not matter.
         state.ending.insert(session, Ending { since: WallMillis(0), stops: true });

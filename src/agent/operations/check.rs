@@ -10,10 +10,10 @@ use openraft::AsyncRuntime;
 
 use super::KeeperHost;
 use crate::agent::platform::Platform;
-use crate::engine::supervisor::Finding;
+use crate::engine::lifecycle::supervisor::CheckResult;
 use crate::package::kind::Hold;
-use crate::package::{Check, Millis, Question, Thing};
-use crate::resource::check::Unwell;
+use crate::package::{Check, CheckMethod, Millis, Thing};
+use crate::resource::check::CheckFailure;
 use crate::resource::{Target, check};
 
 /// Tick interval of the stall detector.
@@ -31,16 +31,22 @@ const EXIT_REPORTED_WITHIN: Duration = Duration::from_millis(500);
 
 /// Checks a resource that is up. A file that only the check lacks says nothing about the service, and would also prevent
 /// its restart. The first check after a start or an update uses [`finding`], and fails for such a file.
-pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> Finding {
-    let Some(check) = &target.resource.check else { return Finding::Well };
+pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> CheckResult {
+    let Some(check) = &target.resource.check else { return CheckResult::Healthy };
     let needs = match (&check.question, target.resource.hold()) {
-        (Question::Request(request), _) => request.needs(),
-        (Question::Command(_) | Question::HostCommand(_) | Question::Own, Hold::Program(_) | Hold::Verbs(_)) => {
-            target.resource.needs().into_iter().map(|(_, thing)| thing).collect()
-        }
-        (Question::Command(_) | Question::HostCommand(_) | Question::Own | Question::Tcp(_) | Question::Http(_), _) => {
-            Vec::new()
-        }
+        (CheckMethod::Request(request), _) => request.needs(),
+        (
+            CheckMethod::Command(_) | CheckMethod::HostCommand(_) | CheckMethod::Own,
+            Hold::Program(_) | Hold::Verbs(_),
+        ) => target.resource.needs().into_iter().map(|(_, thing)| thing).collect(),
+        (
+            CheckMethod::Command(_)
+            | CheckMethod::HostCommand(_)
+            | CheckMethod::Own
+            | CheckMethod::Tcp(_)
+            | CheckMethod::Http(_),
+            _,
+        ) => Vec::new(),
     };
     for thing in needs {
         if let Thing::Secret(path) | Thing::Certificates(path) = thing
@@ -53,17 +59,17 @@ pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, ta
 }
 
 /// Logs that a check cannot be run, at most once in its interval.
-async fn skip<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check, why: &str) -> Finding {
+async fn skip<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check, why: &str) -> CheckResult {
     keeper_host.platform.log_line(&target.package, &format!("{}: check skipped: {why}", target.resource.name));
     P::Rt::sleep(check.every.duration()).await;
-    Finding::Unknown { why: format!("it was skipped: {why}") }
+    CheckResult::Unknown { why: format!("it was skipped: {why}") }
 }
 
 /// Runs the resource's health check once.
-pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> Finding {
-    let Some(check) = &target.resource.check else { return Finding::Well };
+pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) -> CheckResult {
+    let Some(check) = &target.resource.check else { return CheckResult::Healthy };
     // An adopted program may have no saved credentials. A failed lookup says nothing about its health.
-    if let (Question::Command(_) | Question::HostCommand(_), Hold::Program(program)) =
+    if let (CheckMethod::Command(_) | CheckMethod::HostCommand(_), Hold::Program(program)) =
         (&check.question, target.resource.hold())
         && let Some(user) = program.user.as_deref().filter(|user| keeper_host.platform.credentials(user).is_err())
         && let Err(why) = keeper_host.platform.resolve_user(user, check.timeout.duration()).await
@@ -72,15 +78,15 @@ pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &T
     }
     let inspector = keeper_host.platform.inspector().map(|inspector| (inspector.instances(), inspector.now_us()));
     // The end of the leash ends the other checks.
-    let is_on_host = matches!(check.question, Question::HostCommand(_))
-        || (matches!(check.question, Question::Command(_)) && target.resource.hold().unit().is_some());
+    let is_on_host = matches!(check.question, CheckMethod::HostCommand(_))
+        || (matches!(check.question, CheckMethod::Command(_)) && target.resource.hold().unit().is_some());
     let asked = pin!(ask_despite_stalls(keeper_host, target, check));
     let attempt = if is_on_host {
         keeper_host.ops.interruptions.run(&target.package, Some(&target.resource.name), asked).await
     } else {
         Some(asked.await)
     };
-    let Some(attempt) = attempt else { return Finding::Unknown { why: "a stop has interrupted it".to_owned() } };
+    let Some(attempt) = attempt else { return CheckResult::Unknown { why: "a stop has interrupted it".to_owned() } };
     let is_conclusive = attempt.is_conclusive(check);
     let seen = attempt.result;
     if seen.is_ok()
@@ -89,23 +95,23 @@ pub(crate) async fn finding<P: Platform>(keeper_host: &KeeperHost<P>, target: &T
         instances.update(&target.place(), |instance| instance.passed_check(began_us));
     }
     match seen {
-        Ok(()) => Finding::Well,
+        Ok(()) => CheckResult::Healthy,
         // The controller is stopping the service, and then exits. A stop of its leash would only interfere.
         Err(_) if let Some(why) = replica_failure(keeper_host, target) => {
             if target.place().is_leased() {
-                Finding::Gone { why }
+                CheckResult::Gone { why }
             } else {
-                Finding::Unknown { why }
+                CheckResult::Unknown { why }
             }
         }
         Err(_) if !is_conclusive => {
-            Finding::Unknown { why: "the agent or its machine keeps stalling during the check".to_owned() }
+            CheckResult::Unknown { why: "the agent or its machine keeps stalling during the check".to_owned() }
         }
-        Err(Unwell { why, is_gone: true }) => Finding::Gone { why },
-        Err(Unwell { why, .. }) if has_stopped_unnoticed(keeper_host, target).await => Finding::Gone { why },
-        Err(Unwell { why, is_gone: false }) => match keeper_host.platform.pressure() {
-            None => Finding::Ill { why },
-            Some(pressure) => Finding::Ill { why: format!("{why}; {pressure}") },
+        Err(CheckFailure { why, is_gone: true }) => CheckResult::Gone { why },
+        Err(CheckFailure { why, .. }) if has_stopped_unnoticed(keeper_host, target).await => CheckResult::Gone { why },
+        Err(CheckFailure { why, is_gone: false }) => match keeper_host.platform.pressure() {
+            None => CheckResult::Unhealthy { why },
+            Some(pressure) => CheckResult::Unhealthy { why: format!("{why}; {pressure}") },
         },
     }
 }
@@ -120,7 +126,7 @@ fn replica_failure<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target) ->
 
 /// One run of a check.
 struct Attempt {
-    result: Result<(), Unwell>,
+    result: Result<(), CheckFailure>,
     took: Duration,
     /// The part of `took` for which this process was stalled.
     stalled: Duration,
@@ -163,12 +169,12 @@ async fn attempt<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, chec
     }
 }
 
-async fn ask<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check) -> Result<(), Unwell> {
-    if target.resource.is_replicated() && check.question == Question::Own {
+async fn ask<P: Platform>(keeper_host: &KeeperHost<P>, target: &Target, check: &Check) -> Result<(), CheckFailure> {
+    if target.resource.is_replicated() && check.question == CheckMethod::Own {
         return Ok(keeper_host.check_replica(target).await?);
     }
     let asked = check::ask(keeper_host, target, check);
-    if matches!(check.question, Question::Tcp(_) | Question::Http(_) | Question::Request(_)) {
+    if matches!(check.question, CheckMethod::Tcp(_) | CheckMethod::Http(_) | CheckMethod::Request(_)) {
         return asked.await;
     }
     // A command that has timed out is normally reported once it has exited. One that waits for a hung disk cannot be killed, and

@@ -8,7 +8,7 @@ use super::KeeperHost;
 use crate::agent::platform::Platform;
 use crate::package::Resource;
 use crate::package::uuid::Search;
-use crate::resource::Trouble;
+use crate::resource::OperationError;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -21,12 +21,12 @@ pub(crate) async fn locate<P: Platform>(
     resource: &Resource,
     search: Option<Search>,
     report_wait: impl FnOnce(String),
-) -> Result<Resource, Trouble> {
+) -> Result<Resource, OperationError> {
     let mut located = resource.clone();
     match search {
-        Some(search) => {
-            located.kind.set_device(find(keeper_host, resource, &search, report_wait).await.map_err(Trouble::Failed)?)
-        }
+        Some(search) => located
+            .kind
+            .set_device(find(keeper_host, resource, &search, report_wait).await.map_err(OperationError::Failed)?),
         None => wait_for(keeper_host, resource, report_wait).await?,
     }
     Ok(located)
@@ -77,7 +77,7 @@ async fn wait_for<P: Platform>(
     keeper_host: &KeeperHost<P>,
     resource: &Resource,
     report_wait: impl FnOnce(String),
-) -> Result<(), Trouble> {
+) -> Result<(), OperationError> {
     if resource.hold().bind_source().is_some() {
         return Ok(());
     }
@@ -95,7 +95,7 @@ async fn wait_for<P: Platform>(
             return Ok(());
         }
     }
-    Err(Trouble::Failed(format!(
+    Err(OperationError::Failed(format!(
         "{device} did not appear within {}. Check that the LUN is mapped to this node (lsblk) and that the storage \
          services are running (iscsid, multipathd)",
         resource.start_timeout

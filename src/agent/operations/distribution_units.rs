@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 
 use crate::agent::platform::Platform;
-use crate::engine::output::quoted;
+use crate::engine::reporting::output::quoted;
 use crate::package::PackageName;
 use crate::resource::ProgramSpec;
 

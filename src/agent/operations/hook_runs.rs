@@ -10,14 +10,14 @@ use openraft::AsyncRuntime;
 use super::KeeperHost;
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::marker::Author;
-use crate::engine::placement::hook_failures::{HookResult, updated};
+use crate::engine::model::command::Entry;
+use crate::engine::reporting::marker::Author;
+use crate::engine::scheduling::placement::hook_failures::{HookResult, updated};
 use crate::engine::{Command, Feature, SessionId, State};
 use crate::package::kind::{Hook, NodeRole};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 use crate::raft::Consensus;
-use crate::resource::{Host, Ran, Target, Trouble, program};
+use crate::resource::{Host, OperationError, Ran, Target, program};
 
 /// The hooks of one role are awaited for `start_timeout` divided by this, because a start may first wait for another role's.
 const WAIT_DIVISOR: u32 = 3;
@@ -129,7 +129,7 @@ impl<P: Platform> KeeperHost<P> {
         result
     }
 
-    async fn run_hook(&self, target: &Target, hook: &Hook) -> Result<Ran, Trouble> {
+    async fn run_hook(&self, target: &Target, hook: &Hook) -> Result<Ran, OperationError> {
         if let Some(user) = &hook.user {
             // A longer lookup could start the hook after its role has ended.
             self.resolve_user(user, (target.resource.start_timeout.duration() / WAIT_DIVISOR).into()).await?;

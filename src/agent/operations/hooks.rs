@@ -13,14 +13,14 @@ use openraft::AsyncRuntime;
 use super::KeeperHost;
 use super::hook_runs::{Outcome, Runs};
 use crate::agent::platform::Platform;
-use crate::engine::marker::Marker;
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{Feature, SessionId, State};
 use crate::package::kind::{NodeRole, Verb};
 use crate::package::{Millis, PackageName, Resource, ResourceName};
 use crate::raft::Consensus;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::Instance;
-use crate::resource::{self, Host, Target, Trouble};
+use crate::resource::{self, Host, OperationError, Target};
 
 /// With `require_healthy`, a start waits up to 3 s for every-node resources that have only just started.
 const HEALTH_POLLS: u32 = 30;
@@ -72,13 +72,13 @@ impl<P: Platform> KeeperHost<P> {
         consensus: &Consensus<P::Rt, P::Peers>,
         inspector: &dyn Inspector,
         target: &Target,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         let instances = inspector.instances();
         let _exclusive = instances.cleanup_lock(&target.package).lock_owned().await;
         let announced = self.ops.roles.with(&target.package, &target.resource.name, |record| record.announced);
         self.require_health(target, announced).await?;
         if instances.update(&target.place(), |instance| instance.operation) != Some(Some(Verb::Start)) {
-            return Err(Trouble::Failed("earlier hooks were still running after start_timeout".to_owned()));
+            return Err(OperationError::Failed("earlier hooks were still running after start_timeout".to_owned()));
         }
         // Opening the leash verifies the lease. It is closed during the hooks, or the next agent would adopt an
         // interrupted start as complete.
@@ -101,7 +101,7 @@ impl<P: Platform> KeeperHost<P> {
         Ok("ran the owner's hooks".to_owned())
     }
 
-    async fn require_health(&self, target: &Target, from: Option<NodeRole>) -> Result<(), Trouble> {
+    async fn require_health(&self, target: &Target, from: Option<NodeRole>) -> Result<(), OperationError> {
         let hooks = target.resource.hooks().unwrap_or_default();
         let is_required =
             hooks.iter().any(|hook| hook.require_healthy && hook.is_due(&target.node, from, NodeRole::Owner));
@@ -112,7 +112,9 @@ impl<P: Platform> KeeperHost<P> {
             }
             P::Rt::sleep(HEALTH_POLL_EVERY).await;
         }
-        Err(Trouble::Failed("a hook sets require_healthy, and this node has a failing check or no link".to_owned()))
+        Err(OperationError::Failed(
+            "a hook sets require_healthy, and this node has a failing check or no link".to_owned(),
+        ))
     }
 
     /// Ends an ownership. The caller holds the cleanup lock.

@@ -31,12 +31,12 @@ use self::secrets::Secrets;
 use crate::agent::platform::Platform;
 use crate::agent::tasks::Tasks;
 use crate::engine::VoterTime;
-use crate::engine::output::quoted;
-use crate::engine::steering::Schedule;
+use crate::engine::network::steering::Schedule;
+use crate::engine::reporting::output::quoted;
 use crate::keeper_protocol::{AddressStep, Note, Op, OperationOutcome, Running, RunningKind, ToKeeper};
 use crate::package::kind::IpOptions;
-use crate::package::{IpResource, Millis, PackageName, Question};
-use crate::resource::{Credentials, Host, Place, ProgramSpec, Ran, Storage, Trouble};
+use crate::package::{CheckMethod, IpResource, Millis, PackageName};
+use crate::resource::{Credentials, Host, OperationError, Place, ProgramSpec, Ran, Storage};
 
 /// Tracks pending keeper operations by ID, and the open leashes.
 #[derive(Clone, Default)]
@@ -152,14 +152,14 @@ impl<P: Platform> KeeperHost<P> {
         self.ops.execute(&self.keeper, op).await
     }
 
-    async fn execute_checked(&self, op: Op) -> Result<Option<i32>, Trouble> {
+    async fn execute_checked(&self, op: Op) -> Result<Option<i32>, OperationError> {
         match self.execute(op).await {
             OperationOutcome::Ok => Ok(None),
             OperationOutcome::Started { pid } => Ok(Some(pid)),
-            OperationOutcome::Failed { why } => Err(Trouble::Failed(why)),
-            OperationOutcome::Refused { why } => Err(Trouble::Refused(why)),
+            OperationOutcome::Failed { why } => Err(OperationError::Failed(why)),
+            OperationOutcome::Refused { why } => Err(OperationError::Refused(why)),
             OperationOutcome::Reached(_) | OperationOutcome::Sets(_) | OperationOutcome::Ran { .. } => {
-                Err(Trouble::Failed("unexpected response from the keeper".into()))
+                Err(OperationError::Failed("unexpected response from the keeper".into()))
             }
         }
     }
@@ -177,18 +177,18 @@ impl<P: Platform> KeeperHost<P> {
         &self,
         package: PackageName,
         token: crate::engine::Token,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), OperationError> {
         self.finish_ended(&package).await?;
         self.execute_checked(Op::Release { package, token }).await.map(|_| ())
     }
 }
 
 impl<P: Platform> Host for KeeperHost<P> {
-    async fn ip_set(&self, place: Place, ip: IpResource, vacated: bool) -> Result<(), Trouble> {
+    async fn ip_set(&self, place: Place, ip: IpResource, vacated: bool) -> Result<(), OperationError> {
         self.execute_checked(Op::SetIp { place, ip, vacated }).await.map(|_| ())
     }
 
-    async fn ip_up(&self, place: Place, ip: IpResource) -> Result<(), Trouble> {
+    async fn ip_up(&self, place: Place, ip: IpResource) -> Result<(), OperationError> {
         self.execute_checked(Op::StartIp { place, ip }).await.map(|_| ())
     }
 
@@ -198,15 +198,15 @@ impl<P: Platform> Host for KeeperHost<P> {
         ip: IpResource,
         options: IpOptions,
         step: AddressStep,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), OperationError> {
         self.execute_checked(Op::TakeIp { place, ip, options, step }).await.map(|_| ())
     }
 
-    async fn ip_down(&self, place: Place) -> Result<(), Trouble> {
+    async fn ip_down(&self, place: Place) -> Result<(), OperationError> {
         self.execute_checked(Op::StopIp { place }).await.map(|_| ())
     }
 
-    async fn program_up(&self, place: Place, program: ProgramSpec) -> Result<i32, Trouble> {
+    async fn program_up(&self, place: Place, program: ProgramSpec) -> Result<i32, OperationError> {
         let mut program = self.with_instance_variables(&place, program);
         Secrets::resolve(&self.platform, &mut program, false).await?;
         let pid = self.execute_checked(Op::StartProgram { place: place.clone(), program }).await?;
@@ -214,15 +214,15 @@ impl<P: Platform> Host for KeeperHost<P> {
         if let Some(inspector) = self.platform.inspector() {
             inspector.instances().update(&place, |instance| instance.leash = pid);
         }
-        pid.ok_or_else(|| Trouble::Failed("the keeper did not return a process ID".to_owned()))
+        pid.ok_or_else(|| OperationError::Failed("the keeper did not return a process ID".to_owned()))
     }
 
-    async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), Trouble> {
+    async fn program_down(&self, place: Place, signal: i32, grace: Millis) -> Result<(), OperationError> {
         self.ops.set_pid(&place, None);
         self.execute_checked(Op::StopProgram { place, signal, grace }).await.map(|_| ())
     }
 
-    async fn stop_gracefully(&self, place: Place, signal: i32, grace: Millis) -> Result<bool, Trouble> {
+    async fn stop_gracefully(&self, place: Place, signal: i32, grace: Millis) -> Result<bool, OperationError> {
         let key = (place.package.clone(), place.resource.to_string());
         self.ops.with(|w| w.killed.remove(&key));
         self.program_down(place, signal, grace).await?;
@@ -233,68 +233,68 @@ impl<P: Platform> Host for KeeperHost<P> {
         self.platform.now()
     }
 
-    async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+    async fn run(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, OperationError> {
         let mut command = self.with_instance_variables(&place, command);
         let secrets = Secrets::resolve(&self.platform, &mut command, true).await?;
         match self.execute(Op::Run { place, command, within }).await {
             OperationOutcome::Ran { exit, said } => {
                 Ok(Ran { code: exit.code(), how: exit.to_string(), said: quoted(&secrets.mask(&said)) })
             }
-            OperationOutcome::Refused { why } => Err(Trouble::Refused(why)),
-            OperationOutcome::Failed { why } => Err(Trouble::Failed(why)),
+            OperationOutcome::Refused { why } => Err(OperationError::Refused(why)),
+            OperationOutcome::Failed { why } => Err(OperationError::Failed(why)),
             OperationOutcome::Ok
             | OperationOutcome::Started { .. }
             | OperationOutcome::Reached(_)
-            | OperationOutcome::Sets(_) => Err(Trouble::Failed("unexpected response from the keeper".into())),
+            | OperationOutcome::Sets(_) => Err(OperationError::Failed("unexpected response from the keeper".into())),
         }
     }
 
-    async fn run_beside_unit(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+    async fn run_beside_unit(&self, place: Place, command: ProgramSpec, within: Millis) -> Result<Ran, OperationError> {
         match self.platform.run_on_host(&command, within.duration()).await {
             Some(result) => result,
             None => self.run(place, command, within).await,
         }
     }
 
-    async fn run_uncontained(&self, mut command: ProgramSpec, within: Millis) -> Result<Ran, Trouble> {
+    async fn run_uncontained(&self, mut command: ProgramSpec, within: Millis) -> Result<Ran, OperationError> {
         Secrets::resolve(&self.platform, &mut command, true).await?;
         self.platform.run_uncontained(&command, within.duration()).await
     }
 
-    async fn ask(&self, question: Question, within: Millis) -> Result<(), String> {
+    async fn ask(&self, question: CheckMethod, within: Millis) -> Result<(), String> {
         self.platform.ask(question, within.duration()).await
     }
 
     async fn unit_up(
         &self,
         unit: String,
-        leash: impl Future<Output = Result<(), Trouble>> + Send,
+        leash: impl Future<Output = Result<(), OperationError>> + Send,
         within: Millis,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         self.platform.unit_up(unit, leash, within.duration()).await
     }
 
-    async fn unit_down(&self, unit: String, within: Millis) -> Result<(), Trouble> {
-        self.platform.unit_down(unit, within.duration()).await.map_err(Trouble::Failed)
+    async fn unit_down(&self, unit: String, within: Millis) -> Result<(), OperationError> {
+        self.platform.unit_down(unit, within.duration()).await.map_err(OperationError::Failed)
     }
 
     async fn unit_ask(&self, unit: String, within: Millis) -> Result<(), String> {
         self.platform.unit_ask(unit, within.duration()).await
     }
 
-    async fn storage_up(&self, place: Place, storage: Storage) -> Result<(), Trouble> {
+    async fn storage_up(&self, place: Place, storage: Storage) -> Result<(), OperationError> {
         self.execute_checked(Op::StartStorage { place, storage }).await.map(|_| ())
     }
 
-    async fn storage_down(&self, place: Place, within: Millis) -> Result<(), Trouble> {
+    async fn storage_down(&self, place: Place, within: Millis) -> Result<(), OperationError> {
         self.execute_checked(Op::StopStorage { place, within }).await.map(|_| ())
     }
 
-    async fn resolve_user(&self, user: &str, within: Millis) -> Result<(), Trouble> {
+    async fn resolve_user(&self, user: &str, within: Millis) -> Result<(), OperationError> {
         self.platform.resolve_user(user, within.duration()).await
     }
 
-    fn credentials(&self, user: &str) -> Result<Credentials, Trouble> {
+    fn credentials(&self, user: &str) -> Result<Credentials, OperationError> {
         self.platform.credentials(user)
     }
 

@@ -8,15 +8,15 @@ use openraft::AsyncRuntime;
 use super::KeeperHost;
 use super::replication::{copy_place, describe, description};
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::marker::Author;
+use crate::engine::lifecycle::supervisor::reason_to_stop;
+use crate::engine::model::command::Entry;
 use crate::engine::replication::{Change, Details, Group, Observation, Role, SyncState, promotion_blocker};
-use crate::engine::supervisor::reason_to_stop;
+use crate::engine::reporting::marker::Author;
 use crate::engine::{Command, Feature, LogIndex, State};
 use crate::package::kind::{Replicated, ReplicationMode};
 use crate::raft::{Consensus, ProposeError};
 use crate::resource::replica::{self, Request};
-use crate::resource::{ForceCause, Host, StopOutcome, Target, Trouble};
+use crate::resource::{ForceCause, Host, OperationError, StopOutcome, Target};
 
 /// Retry interval while the controller is unavailable.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ impl<P: Platform> KeeperHost<P> {
         target: &Target,
         service: Replicated<'_>,
         report_wait: impl Fn(String),
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         let paths = self.platform.replica_paths(&target.package);
         let place = target.place();
         let me = consensus.node();
@@ -55,7 +55,9 @@ impl<P: Platform> KeeperHost<P> {
         while self.platform.now() < deadline {
             if self.ops.pid(&place).is_none() {
                 let unknown = || "the copy exited before it was promoted; see `pkgctl logs`".to_owned();
-                return Err(Trouble::Failed(self.platform.replica_failure(&target.package).unwrap_or_else(unknown)));
+                return Err(OperationError::Failed(
+                    self.platform.replica_failure(&target.package).unwrap_or_else(unknown),
+                ));
             }
             // The supervisor stops the resource next.
             let must_stop = |state: &State| reason_to_stop(state, me, state.packages.get(&target.package)?);
@@ -70,7 +72,7 @@ impl<P: Platform> KeeperHost<P> {
                 return Ok("primary".to_owned());
             }
             if let Some(why) = consensus.read(|state| promotion_blocker(state, &target.package, me, &seen)) {
-                return Err(Trouble::Failed(why));
+                return Err(OperationError::Failed(why));
             }
             let wait = seen.problem.clone().or(seen.activity.clone());
             if let Some(why) = wait.filter(|why| said.as_ref() != Some(why)) {
@@ -79,7 +81,7 @@ impl<P: Platform> KeeperHost<P> {
             }
             known = Some(seen);
         }
-        Err(Trouble::Failed("the copy was not promoted to primary in time; see `pkgctl logs`".to_owned()))
+        Err(OperationError::Failed("the copy was not promoted to primary in time; see `pkgctl logs`".to_owned()))
     }
 
     /// Stops the copy, or demotes it. A demotion is complete only when the copy is untied or dead.
@@ -87,7 +89,7 @@ impl<P: Platform> KeeperHost<P> {
         &self,
         consensus: &Consensus<P::Rt, P::Peers>,
         target: &Target,
-    ) -> Result<StopOutcome, Trouble> {
+    ) -> Result<StopOutcome, OperationError> {
         if !target.place().is_leased() {
             return self.stop_copy(consensus, target).await;
         }
@@ -98,7 +100,7 @@ impl<P: Platform> KeeperHost<P> {
         let deadline = self.platform.now() + KILLED_WITHIN;
         while self.ops.pid(&copy).is_some() && !self.observe(target, None).await.is_ok_and(|it| it.binding.is_none()) {
             if self.platform.now() >= deadline {
-                return Err(Trouble::Failed("the promoted copy is still running".to_owned()));
+                return Err(OperationError::Failed("the promoted copy is still running".to_owned()));
             }
             P::Rt::sleep(RETRY_INTERVAL).await;
         }
@@ -117,7 +119,11 @@ impl<P: Platform> KeeperHost<P> {
         Ok(outcome)
     }
 
-    async fn stop_copy(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Result<StopOutcome, Trouble> {
+    async fn stop_copy(
+        &self,
+        consensus: &Consensus<P::Rt, P::Peers>,
+        target: &Target,
+    ) -> Result<StopOutcome, OperationError> {
         self.withdraw(consensus, target).await;
         // The monitor ends with this stop, and the controller must know whether another copy can take over.
         self.describe_copy(consensus, target).await;

@@ -10,11 +10,11 @@ use openraft::AsyncRuntime;
 use super::{KeeperHost, distribution_units};
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::platform::Platform;
-use crate::engine::command::Entry;
-use crate::engine::marker::Author;
+use crate::engine::model::command::Entry;
 use crate::engine::replication::{
     Change, Details, FailedChecks, Group, Monitor, Observation, Orders, ServerSearch, controller_orders,
 };
+use crate::engine::reporting::marker::Author;
 use crate::engine::{Command, Feature, LogIndex, NodeId, Reply, SessionId, State, Token};
 use crate::package::{PackageName, ResourceName};
 use crate::raft::Consensus;

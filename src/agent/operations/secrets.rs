@@ -1,10 +1,10 @@
 //! Resolves file references in a command's environment, and removes secrets from the command's output.
 
 use crate::agent::platform::Platform;
-use crate::engine::fence::secret::strike;
+use crate::engine::membership::fence::secret::strike;
 use crate::package::secret::variables;
 use crate::resource::secrets::{of_file, of_literal};
-use crate::resource::{ProgramSpec, Trouble};
+use crate::resource::{OperationError, ProgramSpec};
 
 /// The confidential values in a command's environment.
 pub(crate) struct Secrets(Vec<String>);
@@ -15,11 +15,11 @@ impl Secrets {
         platform: &P,
         command: &mut ProgramSpec,
         allow_cached: bool,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, OperationError> {
         let mut secrets = Vec::new();
         for (name, value) in &mut command.environment {
             if let Some(path) = variables::file(value) {
-                *value = platform.read_secret(path, allow_cached).await.map_err(Trouble::Failed)?;
+                *value = platform.read_secret(path, allow_cached).await.map_err(OperationError::Failed)?;
                 secrets.extend(of_file(value));
             } else {
                 secrets.extend(of_literal(name, value));

@@ -2,8 +2,8 @@
 
 use super::KeeperHost;
 use crate::agent::platform::Platform;
-use crate::engine::steering::Destination;
-use crate::engine::supervisor::Finding;
+use crate::engine::lifecycle::supervisor::CheckResult;
+use crate::engine::network::steering::Destination;
 use crate::package::kind::CloudIpResource;
 use crate::raft::Consensus;
 use crate::resource::{Host, ProgramSpec, Target, program};
@@ -18,7 +18,7 @@ impl<P: Platform> KeeperHost<P> {
         consensus: &Consensus<P::Rt, P::Peers>,
         target: &Target,
         cloud: &CloudIpResource,
-    ) -> Finding {
+    ) -> CheckResult {
         let place = target.place();
         let (newest_session, in_maintenance) = consensus.read(|state| {
             (state.sessions.keys().next_back().copied(), state.maintenance.of(&target.package).is_some())
@@ -38,9 +38,9 @@ impl<P: Platform> KeeperHost<P> {
             schedule.record(answer, self.platform.now());
         }
         let finding = match schedule.problem() {
-            None => Finding::Well,
-            Some(why) if schedule.must_take() => Finding::Gone { why },
-            Some(why) => Finding::Ill { why },
+            None => CheckResult::Healthy,
+            Some(why) if schedule.must_take() => CheckResult::Gone { why },
+            Some(why) => CheckResult::Unhealthy { why },
         };
         self.ops.set_schedule(place, schedule);
         finding

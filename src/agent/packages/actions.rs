@@ -12,11 +12,11 @@ use crate::agent::operations::replication::{copy_place, monitor};
 use crate::agent::operations::{check, devices};
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::supervisor::{Action, Settled};
+use crate::engine::lifecycle::supervisor::{Action, Settled};
 use crate::keeper_protocol::OLDEST_VERSION;
 use crate::package::kind::Steering;
 use crate::package::uuid;
-use crate::resource::{self, Target, Trouble};
+use crate::resource::{self, OperationError, Target};
 
 impl<P: Platform> LocalPackages<P> {
     pub(super) fn execute(&mut self, part: &Part, number: u64, action: Action, keeper: &KeeperConnection<P>) {
@@ -40,7 +40,7 @@ impl<P: Platform> LocalPackages<P> {
     /// Spawns an action whose outcome the supervisor waits for.
     pub(super) fn spawn_action<F>(&self, part: &Part, number: u64, work: impl FnOnce(Arc<Context<P>>) -> F)
     where
-        F: Future<Output = Result<String, Trouble>> + Send + 'static,
+        F: Future<Output = Result<String, OperationError>> + Send + 'static,
     {
         let part = part.clone();
         let work = Box::pin(work(self.cx.clone()));
@@ -57,7 +57,7 @@ impl<P: Platform> LocalPackages<P> {
                  node and restart the keeper",
                 keeper.program
             );
-            return self.spawn_action(part, number, |_| async { Err(Trouble::Failed(why)) });
+            return self.spawn_action(part, number, |_| async { Err(OperationError::Failed(why)) });
         }
         let resources = self.runners.get(part).map_or(&[][..], |runner| runner.supervisor.resources());
         let search = uuid::search(resources, &target.resource);
@@ -148,10 +148,10 @@ impl<P: Platform> LocalPackages<P> {
     }
 }
 
-fn settled(result: Result<String, Trouble>) -> Settled {
+fn settled(result: Result<String, OperationError>) -> Settled {
     match result {
         Ok(detail) => Settled::Done { detail },
-        Err(Trouble::Failed(why)) => Settled::Failed { why },
-        Err(Trouble::Refused(why)) => Settled::Refused { why },
+        Err(OperationError::Failed(why)) => Settled::Failed { why },
+        Err(OperationError::Refused(why)) => Settled::Refused { why },
     }
 }

@@ -8,7 +8,7 @@ use super::duties::Part;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::engine::Token;
-use crate::engine::supervisor::{Duty, Input};
+use crate::engine::lifecycle::supervisor::{Duty, Input};
 use crate::keeper_protocol::{Exit, Running, RunningKind};
 use crate::package::{Millis, On};
 use crate::resource::{Host, Place};

@@ -5,7 +5,7 @@ use super::LocalPackages;
 use super::duties::Part;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::check_warning::CheckWarning;
+use crate::engine::reporting::check_warning::CheckWarning;
 use crate::engine::{Command, Feature, State, VoterTime};
 
 impl<P: Platform> LocalPackages<P> {

@@ -10,7 +10,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::{Task, Timer};
-use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
+use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
 use crate::engine::{Command, Feature, Level, LogIndex, NodeId, State, VoterTime};
 use crate::keeper_protocol::RunningKind;
 use crate::package::PackageName;
@@ -204,7 +204,7 @@ impl<P: Platform> LocalPackages<P> {
             let inspected = packages_of(state, node)
                 .filter(|entry| state.supports(Feature::Containment) && entry.revision <= as_of);
             let changed = inspected.filter_map(|entry| {
-                let name = &entry.definition.name;
+                let name = entry.name();
                 let report = reports.remove(name).unwrap_or_default().bounded();
                 // A start waits for the first report on a service that systemd could be running.
                 let is_awaited = || entry.definition.resources.iter().any(|resource| service_unit(resource).is_some());

@@ -5,8 +5,8 @@ use super::LocalPackages;
 use super::runner::Runner;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
-use crate::engine::state::PackageEntry;
-use crate::engine::supervisor::{Duty, Grounds, duty, duty_everywhere};
+use crate::engine::lifecycle::supervisor::{Duty, Grounds, duty, duty_everywhere};
+use crate::engine::model::state::PackageEntry;
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
 use crate::keeper_protocol::Welcome;
 use crate::package::{On, PackageName};
@@ -47,7 +47,7 @@ impl LocalFacts<'_> {
             On::Owner => Grounds::of(state, self.me, self.session?, entry)?,
             On::EveryNode => Grounds::everywhere(state, self.me, entry)?,
         };
-        Some(grounds.or_yields(self.release_reason(&entry.definition.name, on, grounds.token).is_some()))
+        Some(grounds.or_yields(self.release_reason(entry.name(), on, grounds.token).is_some()))
     }
 
     /// The duty from the log, changed to a release in two cases: the keeper is shutting down, or it has recorded the
@@ -57,10 +57,10 @@ impl LocalFacts<'_> {
             On::Owner => self.session.map_or(Duty::None, |session| duty(state, self.me, session, entry)),
             On::EveryNode => duty_everywhere(state, self.me, entry),
         };
-        let Duty::Own { token, session, definition, hands_off } = duty else { return duty };
+        let Duty::Own { token, session, definition, is_in_maintenance } = duty else { return duty };
         match self.release_reason(&definition.name, on, token) {
             Some(why) => Duty::Yield { token, session, definition, why: why.to_owned() },
-            None => Duty::Own { token, session, definition, hands_off },
+            None => Duty::Own { token, session, definition, is_in_maintenance },
         }
     }
 

@@ -5,10 +5,10 @@ use super::LocalPackages;
 use super::duties::Part;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::command::RESOURCES_MAX;
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::state::Phase;
-use crate::engine::supervisor::{Grounds, Report};
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
+use crate::engine::lifecycle::supervisor::{Grounds, Report};
+use crate::engine::model::command::RESOURCES_MAX;
+use crate::engine::model::state::Phase;
 use crate::engine::{Command, NodeId, State, WallMillis};
 use crate::package::PackageName;
 
@@ -58,16 +58,16 @@ impl<P: Platform> LocalPackages<P> {
         };
         let turns = runner.iter().flat_map(|runner| &runner.unreported);
         let steps = turns.map(|turn| turn.told(self.cx.now())).collect();
-        let command = Command::SayCondition { package: part.package.clone(), node, report, steps };
+        let command = Command::ReportLocalHealth { package: part.package.clone(), node, report, steps };
         self.cx.propose(Task::Package("condition", part.package.clone()), command);
     }
 }
 
 fn local(report: Report, since: WallMillis) -> LocalReport {
     let condition = match report.phase {
-        Phase::Running => LocalHealth::Well,
-        Phase::Starting => LocalHealth::Coming,
-        Phase::Stopping | Phase::Held => LocalHealth::Ill,
+        Phase::Running => LocalHealth::Healthy,
+        Phase::Starting => LocalHealth::Starting,
+        Phase::Stopping | Phase::Held => LocalHealth::Unhealthy,
     };
     LocalReport { condition, since, resources: report.resources, note: report.note }
 }
@@ -127,7 +127,10 @@ mod tests {
         };
         let mut settle = |said: Option<Option<&LocalReport>>| {
             let Some(report) = unreported(&state, FOUNDER, &name, said) else { return 0 };
-            say(&mut state, Command::SayCondition { package: name.clone(), node: FOUNDER, report, steps: Vec::new() });
+            say(
+                &mut state,
+                Command::ReportLocalHealth { package: name.clone(), node: FOUNDER, report, steps: Vec::new() },
+            );
             1
         };
         let well = report(Phase::Running, "running");

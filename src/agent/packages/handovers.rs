@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::engine::changed::Changed;
-use crate::engine::state::{Ownership, PackageEntry, ResourceReport, ResourceState};
+use crate::engine::model::changed::Changed;
+use crate::engine::model::state::{Ownership, PackageEntry, ResourceReport, ResourceState};
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
 use crate::package::PackageName;
 
@@ -69,8 +69,8 @@ mod tests {
     use super::*;
     use crate::engine::Reply;
     use crate::engine::apply::tests::Log;
-    use crate::engine::command::{Command, ReleaseOutcome, StopScope};
-    use crate::engine::state::Phase;
+    use crate::engine::model::command::{Command, ReleaseOutcome, StopScope};
+    use crate::engine::model::state::Phase;
     use crate::package::{Millis, ResourceName};
 
     fn p1() -> PackageName {

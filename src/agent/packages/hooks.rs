@@ -6,11 +6,11 @@ use crate::agent::context::Pass;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::placement::no_link;
-use crate::engine::rollout::Stage;
-use crate::engine::state::PackageEntry;
-use crate::engine::supervisor::why_stopped;
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::rollout::Stage;
+use crate::engine::lifecycle::supervisor::why_stopped;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::placement::no_link;
 use crate::engine::{SessionId, State, Token};
 use crate::package::kind::NodeRole;
 use crate::package::{NodeName, On, PackageName};
@@ -85,11 +85,11 @@ impl<P: Platform> LocalPackages<P> {
             return Some(NodeRole::Unhealthy);
         }
         let Some(logged) = condition(entry, me) else { return Some(NodeRole::Standby) };
-        let runner = self.runners.get(&Part::new(&entry.definition.name, On::EveryNode))?;
-        if runner.condition.as_ref()?.condition == LocalHealth::Well {
+        let runner = self.runners.get(&Part::new(entry.name(), On::EveryNode))?;
+        if runner.condition.as_ref()?.condition == LocalHealth::Healthy {
             return Some(NodeRole::Standby);
         }
-        (logged == LocalHealth::Ill && runner.grounds?.stage() == Stage::default()).then_some(NodeRole::Unhealthy)
+        (logged == LocalHealth::Unhealthy && runner.grounds?.stage() == Stage::default()).then_some(NodeRole::Unhealthy)
     }
 
     /// Ends the owner's hooks once the lease is lost, and reports new results.

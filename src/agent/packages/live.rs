@@ -5,17 +5,17 @@ use super::duties::Part;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::api::local::{LivePackage, LiveState};
-use crate::engine::state::{PackageEntry, Phase, ResourceState};
+use crate::engine::model::state::{PackageEntry, Phase, ResourceState};
 use crate::package::{On, PackageName};
 
 impl<P: Platform> LocalPackages<P> {
     /// The packages that this node owns.
     pub(crate) fn live(&self, keeper: &KeeperConnection<P>) -> Vec<LivePackage> {
         let has_lease = keeper.present().is_some() && keeper.session().is_some();
-        let is_owned = |entry: &&PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == self.cx.me);
+        let is_owned = |entry: &&PackageEntry| entry.is_owned_by(self.cx.me);
         self.cx.read(|state| {
             let owned = state.packages.values().filter(is_owned);
-            owned.map(|entry| self.live_package(entry.definition.name.clone(), has_lease)).collect()
+            owned.map(|entry| self.live_package(entry.name().clone(), has_lease)).collect()
         })
     }
 

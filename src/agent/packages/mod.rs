@@ -42,11 +42,11 @@ use super::fencing::probes::FenceProbes;
 use super::keeper::{Attachment, KeeperConnection};
 use super::platform::Platform;
 use super::schedule::{Task, Timer};
-use crate::engine::changed::Changed;
-use crate::engine::lane::Lane;
-use crate::engine::recovery::PendingKill;
+use crate::engine::base::lane::Lane;
+use crate::engine::lifecycle::supervisor::{CheckResult, Ended, Input, Settled};
+use crate::engine::model::changed::Changed;
 use crate::engine::replication::FailedChecks;
-use crate::engine::supervisor::{Ended, Finding, Input, Settled};
+use crate::engine::reporting::recovery::PendingKill;
 use crate::engine::{LogIndex, SessionId, Token, VoterTime};
 use crate::keeper_protocol::Exit;
 use crate::package::{On, PackageName, ResourceName};
@@ -68,7 +68,7 @@ pub(crate) enum PackageEvent {
     /// An `Action::Open` has finished.
     Opened { part: Part, resource: ResourceName, token: Token, settled: Settled },
     /// A health check has finished.
-    Checked { part: Part, resource: ResourceName, token: Token, finding: Finding },
+    Checked { part: Part, resource: ResourceName, token: Token, finding: CheckResult },
     /// The check that a copy's controller runs has failed, or passes again.
     ControllerChecked { part: Part, failed: Option<FailedChecks> },
     /// systemd has answered a query about a resource's unit.

@@ -6,7 +6,7 @@ use super::LocalPackages;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::containment::OwedStop;
+use crate::engine::lifecycle::containment::OwedStop;
 use crate::engine::{Command, Feature, State};
 use crate::package::PackageName;
 use crate::resource::instance::Instance;
@@ -47,7 +47,7 @@ impl<P: Platform> LocalPackages<P> {
         let Some(inspector) = self.cx.platform.inspector() else { return false };
         let unstopped = inspector.instances().select(Instance::outlives_leash);
         let may_remain = |state: &State, instance: &Instance| {
-            let awaits_fencing = state.fence_devices.contains_key(&self.cx.me) && !state.is_idle(self.cx.me);
+            let awaits_fencing = state.has_fence_device(self.cx.me) && !state.is_idle(self.cx.me);
             let is_known = is_recorded(state.owed_stop(&instance.place.package, self.cx.me));
             instance.evidence.stop_failure.is_some() && is_known && !awaits_fencing
         };

@@ -13,8 +13,8 @@ use crate::agent::operations::KeeperHost;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::apply::clip;
-use crate::engine::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
-use crate::engine::state::{Desired, Eligibility, PackageEntry, Phase};
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry, Phase};
+use crate::engine::scheduling::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
 use crate::engine::{Command, Feature, LogIndex, NodeId, State, VoterTime};
 use crate::package::probe::{Listener, Probe, ProbeOutcome, examinations};
 use crate::package::{Need, PackageName, ResourceName, Thing, needs};
@@ -171,14 +171,14 @@ fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
     let Some(member) = state.nodes.get(&node) else {
         return Vec::new();
     };
-    let is_owned = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
+    let is_owned = |entry: &PackageEntry| entry.is_owned_by(node);
     let owned = state.packages.values().filter(|entry| is_owned(entry)).flat_map(|entry| needs(&entry.definition));
     let is_exclusive = |thing: &Thing| {
         matches!(thing, Thing::FreeAddress(_) | Thing::FreeLinkLocal(..) | Thing::Unmounted(_) | Thing::FreePort(_))
     };
     let held: Vec<Thing> = owned.map(|need| need.thing).filter(is_exclusive).collect();
     let subject = |(package, entry): (&PackageName, &PackageEntry)| {
-        let is_running = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        let is_running = entry.is_running();
         if is_owned(entry) && !is_running {
             return None;
         }

@@ -11,13 +11,13 @@ use super::{LocalPackages, PackageEvent};
 use crate::agent::context::PROPOSAL_WITHIN;
 use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
-use crate::engine::command::{Command, ReleaseOutcome};
-use crate::engine::marker::forced_stop;
-use crate::engine::supervisor::{Report, Turn};
+use crate::engine::lifecycle::supervisor::{Report, Turn};
+use crate::engine::model::command::{Command, ReleaseOutcome};
+use crate::engine::reporting::marker::forced_stop;
 use crate::engine::{LogIndex, SessionId, State, Token, VoterTime};
 use crate::package::{Millis, PackageName};
 use crate::raft::ProposeError;
-use crate::resource::Trouble;
+use crate::resource::OperationError;
 
 /// Delay before resending a report that may not have been committed.
 const RESEND_AFTER: Duration = Duration::from_millis(100);
@@ -176,7 +176,9 @@ impl<P: Platform> LocalPackages<P> {
             // Any reply, even a rejection, means that the ownership has ended in the log.
             match cx.consensus.submit(entry, PROPOSAL_WITHIN).await {
                 Ok(_) => Ok(String::new()),
-                Err(error) => Err(Trouble::Failed(format!("cannot record yet that the package was released: {error}"))),
+                Err(error) => {
+                    Err(OperationError::Failed(format!("cannot record yet that the package was released: {error}")))
+                }
             }
         });
     }
@@ -186,7 +188,7 @@ impl<P: Platform> LocalPackages<P> {
 mod tests {
     use super::*;
     use crate::engine::apply::tests::Log;
-    use crate::engine::state::Phase;
+    use crate::engine::model::state::Phase;
 
     fn p1() -> PackageName {
         PackageName::new("p1").unwrap()

@@ -7,7 +7,7 @@ use super::{LocalPackages, PackageEvent};
 use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::recovery::{PendingKill, RestartReport};
+use crate::engine::reporting::recovery::{PendingKill, RestartReport};
 use crate::engine::{Command, Feature, State, VoterTime, WallMillis};
 use crate::package::Resource;
 

@@ -5,10 +5,10 @@ use super::duties::Part;
 use super::runner::Runner;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
-use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::rollout::Stage;
+use crate::engine::model::state::Phase;
 use crate::engine::replication::Group;
-use crate::engine::rollout::Stage;
-use crate::engine::state::Phase;
 use crate::engine::{Command, State};
 use crate::package::On;
 
@@ -35,7 +35,7 @@ impl<P: Platform> LocalPackages<P> {
             (Stage::Start { id, .. }, On::EveryNode) if failure.is_none() => {
                 let health = self.cx.read(|state| condition(state.packages.get(&part.package)?, self.cx.me));
                 match self.cx.read(|state| self.replica_outcome(state, part)) {
-                    Some(Ok(())) => (id, health == Some(LocalHealth::Well)),
+                    Some(Ok(())) => (id, health == Some(LocalHealth::Healthy)),
                     Some(Err(why)) => {
                         return Some(Command::AdvanceRollout {
                             package: part.package.clone(),
@@ -61,7 +61,7 @@ impl<P: Platform> LocalPackages<P> {
             return Some(Ok(()));
         };
         let copy = group.view(self.cx.me)?;
-        let is_serving = group.entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        let is_serving = group.entry.is_running();
         match copy.problem {
             Some(problem) => Some(Err(problem)),
             None => (group.entry.owner.is_none() || (copy.is_ready() && is_serving)).then_some(Ok(())),

@@ -7,9 +7,11 @@ use super::duties::Part;
 use super::reports::ReportQueue;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
-use crate::engine::everywhere::LocalReport;
-use crate::engine::recovery::PendingKill;
-use crate::engine::supervisor::{Action, Course, Duty, Finding, Grounds, Input, Settled, Supervisor, Turn};
+use crate::engine::lifecycle::everywhere::LocalReport;
+use crate::engine::lifecycle::supervisor::{
+    Action, CheckResult, Course, Duty, Grounds, Input, Settled, Supervisor, Turn,
+};
+use crate::engine::reporting::recovery::PendingKill;
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::{On, ResourceName};
 
@@ -156,8 +158,8 @@ impl<P: Platform> LocalPackages<P> {
     }
 
     /// A failed check is logged regardless of the supervisor's reaction.
-    pub(super) fn log_finding(&mut self, part: &Part, resource: &ResourceName, finding: &Finding) {
-        if let Finding::Ill { why } | Finding::Gone { why } = finding {
+    pub(super) fn log_finding(&mut self, part: &Part, resource: &ResourceName, finding: &CheckResult) {
+        if let CheckResult::Unhealthy { why } | CheckResult::Gone { why } = finding {
             self.log_once(part, &format!("{resource}: health check failed: {why}"));
         }
     }

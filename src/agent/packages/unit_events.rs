@@ -7,7 +7,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::operations::check;
 use crate::agent::platform::Platform;
 use crate::engine::Token;
-use crate::engine::supervisor::{Ended, Finding, UnitActivity, UnitCheck};
+use crate::engine::lifecycle::supervisor::{CheckResult, Ended, UnitActivity, UnitCheck};
 use crate::package::{Millis, Resource, ResourceName};
 use crate::resource::inspector::Inspector;
 use crate::resource::{Place, Target};
@@ -37,14 +37,14 @@ impl<P: Platform> LocalPackages<P> {
             let inspector = cx.platform.inspector();
             let began_us = inspector.map_or(0, Inspector::now_us);
             let finding = if awaits_upgrade {
-                Finding::Unknown { why: "the unit is being upgraded".to_owned() }
+                CheckResult::Unknown { why: "the unit is being upgraded".to_owned() }
             } else if is_awaited {
                 check::finding(&cx.keeper_host, &target).await
             } else {
                 check::routine_finding(&cx.keeper_host, &target).await
             };
             let activity = match inspector.zip(target.resource.hold().unit()) {
-                Some((inspector, unit)) if finding != Finding::Well => inspector.unit_activity(unit).await,
+                Some((inspector, unit)) if finding != CheckResult::Healthy => inspector.unit_activity(unit).await,
                 Some(_) | None => None,
             };
             let answer = Answer::Checked(UnitCheck { finding, began_us, activity });

@@ -80,7 +80,7 @@ fn units(state: &State, me: NodeId, inspector: Option<&dyn Inspector>) -> BTreeS
     let mut units = BTreeSet::new();
     // The units of a replaced definition stay bound until its update can no longer be undone.
     let definitions = packages_of(state, me).flat_map(|entry| {
-        let replaced = state.rollout_progress(&entry.definition.name).map(|progress| &progress.from);
+        let replaced = state.rollout_progress(entry.name()).map(|progress| &progress.from);
         replaced.into_iter().chain([&entry.definition])
     });
     for resource in definitions.flat_map(|definition| &definition.resources) {

@@ -10,16 +10,17 @@ use futures::FutureExt;
 use futures::future::select_ok;
 use openraft::AsyncRuntime;
 
+use super::takeover::Method;
 use super::takeover::Takeover;
 use crate::agent::ask::AgentRequest;
 use crate::agent::fencing::Fencer;
 use crate::agent::platform::Platform;
-use crate::engine::fence::LeveledDevice;
-use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceVerb};
-use crate::engine::fence::levels::{by_level, combine};
-use crate::engine::fence::turns::{MEASURE_AHEAD, RECONNECT_WITHIN, may_have_waited, until_own_turn};
-use crate::engine::interfaces::DeadInterfaces;
-use crate::engine::marker::Author;
+use crate::engine::membership::fence::LeveledDevice;
+use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, FenceVerb};
+use crate::engine::membership::fence::levels::{by_level, combine};
+use crate::engine::membership::fence::turns::{MEASURE_AHEAD, RECONNECT_WITHIN, may_have_waited, until_own_turn};
+use crate::engine::network::interfaces::DeadInterfaces;
+use crate::engine::reporting::marker::Author;
 use crate::engine::{NodeId, VoterTime};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -91,11 +92,14 @@ impl Attempt {
             return Outcome::Useless;
         }
         let action = fencer.consensus.read(|state| state.fence_action(self.peer));
-        if action.is_none() || !is_wanted() {
+        let Some(requested) = action else {
+            return Outcome::Ended;
+        };
+        if !is_wanted() {
             return Outcome::Ended;
         }
         let by = fencer.consensus.read(|state| Author::Agent.on(state.name_of(fencer.me)));
-        match takeover.attempt(action, !is_off, by, is_wanted).await {
+        match takeover.attempt(Method::PowerOff { requested, is_known_on: !is_off }, by, is_wanted).await {
             Err(failure) if is_wanted() => Outcome::Failed(failure.to_string()),
             Ok(_) | Err(_) => Outcome::Ended,
         }

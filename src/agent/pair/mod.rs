@@ -105,12 +105,27 @@ impl<P: Platform> Pair<P> {
 
     pub(crate) fn advance(&mut self, pass: &Pass, keeper: &KeeperConnection<P>) {
         let is_pair = self.cx.read(|state| state.peer_of(self.cx.me).is_some());
+        self.watch_leader(pass, is_pair);
+        self.record_session(pass, keeper, is_pair);
+        self.watch_absent_peer(pass, keeper);
+        self.sync_state(pass.now);
+    }
+
+    /// Notes since when there is no usable leader, and whether that leaves this node alone.
+    fn watch_leader(&mut self, pass: &Pass, is_pair: bool) {
         // A leader is of no use to a node that cannot store entries.
-        let is_leaderless =
-            !pass.raft.has_leader_contact(LEADER_MISSED_AFTER) || (is_pair && self.cx.consensus.disk_fault().is_some());
-        self.leaderless_since = is_leaderless.then(|| self.leaderless_since.unwrap_or(pass.now));
-        self.is_alone =
-            is_pair && self.leaderless_since.is_some_and(|since| pass.now.since(since) >= LEADER_MISSED_AFTER);
+        let has_disk_fault = is_pair && self.cx.consensus.disk_fault().is_some();
+        if pass.raft.has_leader_contact(LEADER_MISSED_AFTER) && !has_disk_fault {
+            self.leaderless_since = None;
+            self.is_alone = false;
+        } else {
+            let since = *self.leaderless_since.get_or_insert(pass.now);
+            self.is_alone = is_pair && pass.now.since(since) >= LEADER_MISSED_AFTER;
+        }
+    }
+
+    /// Keeps the latest session of this boot on record, because a takeover requires one (P4).
+    fn record_session(&mut self, pass: &Pass, keeper: &KeeperConnection<P>, is_pair: bool) {
         let registered = if is_pair {
             keeper.lease().and_then(|lease| lease.session).or(self.registered)
         } else if pass.is_current {
@@ -124,8 +139,6 @@ impl<P: Platform> Pair<P> {
             let cluster = self.cx.consensus.identity().cluster;
             self.cx.platform.record_session(registered.map(|session| (cluster, self.cx.me, session)));
         }
-        self.watch_absent_peer(pass, keeper);
-        self.sync_state(pass.now);
     }
 
     /// Makes the applied state of a pair durable. After a crash, there may be no peer to confirm the last entries.

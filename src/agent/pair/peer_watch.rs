@@ -9,9 +9,10 @@ use crate::agent::context::{MAJORITY_WITHIN, Pass};
 use crate::agent::event_loop::Event;
 use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
-use crate::engine::fence::turns::MEASURE_AHEAD;
-use crate::engine::two_node::SILENCE_MIN;
-use crate::engine::{Feature, NodeId, State, VoterTime, fence};
+use crate::engine::membership::fence;
+use crate::engine::membership::fence::turns::MEASURE_AHEAD;
+use crate::engine::membership::two_node::SILENCE_MIN;
+use crate::engine::{Feature, NodeId, State, VoterTime};
 use crate::keeper_protocol::{Op, OperationOutcome};
 use crate::raft::Unfit;
 

@@ -17,16 +17,25 @@ use crate::agent::tasks::Tasks;
 use crate::agent::view::LocalView;
 use crate::api::backend::BackendError;
 use crate::engine::apply::{PeerOff, take_over};
-use crate::engine::fence::FenceAction;
-use crate::engine::fence::levels::attempt_limit;
-use crate::engine::two_node::Registration;
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::fence::levels::attempt_limit;
+use crate::engine::membership::two_node::Registration;
 use crate::engine::{LogIndex, NodeId, SessionId, State, VoterTime};
-use crate::package::{IpResource, Resource};
+use crate::package::{IpResource, Millis, Resource};
 use crate::raft::applied::AppliedState;
 
 /// One lease covers all of a node's addresses, so a sample shows whether it is serving.
 const ADDRESSES_PROBED_MAX: usize = 16;
 const CANCEL_WITHIN: Duration = Duration::from_millis(50);
+
+/// How an attempt establishes that the peer is off.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Method {
+    /// The peer's fence device cuts its power. That is timed only if the peer is known to be on.
+    PowerOff { requested: FenceAction, is_known_on: bool },
+    /// An operator has verified it.
+    ConfirmedByOperator,
+}
 
 /// Runs takeovers. Several attempts can overlap, so that a hung fence device does not block the operator.
 #[derive(Clone)]
@@ -113,56 +122,46 @@ impl<P: Platform> Takeover<P> {
         let takeover = self.clone();
         let (finished, outcome) = async_channel::bounded(1);
         self.tasks.spawn::<P::Rt>("takeover", async move {
-            let fencer = &takeover.fencer;
-            let is_peer_on = match fencer.consensus.read(|state| state.peer_of(fencer.me)) {
-                Some(peer) if action.is_some() => fencer.is_on_in_pair(peer).await,
-                Some(_) | None => false,
+            let method = match action {
+                Some(requested) => Method::PowerOff { requested, is_known_on: takeover.is_peer_on().await },
+                None => Method::ConfirmedByOperator,
             };
-            let _ = finished.try_send(takeover.attempt(action, is_peer_on, by, || true).await);
+            // An operator's attempt is never cancelled.
+            let result = takeover.attempt(method, by, || true).await;
+            let _ = finished.try_send(result);
         });
         outcome.recv().await.map_err(|_| BackendError::Unknown("the agent is stopping".to_owned()))?
     }
 
-    /// Takes over after powering the peer off or, without an `action`, on the operator's word. Fencing is cancelled
-    /// once `is_wanted` no longer holds, and timed if the peer is known to be on. Returns the index of the takeover.
+    async fn is_peer_on(&self) -> bool {
+        match self.fencer.consensus.read(|state| state.peer_of(self.fencer.me)) {
+            Some(peer) => self.fencer.is_on_in_pair(peer).await,
+            None => false,
+        }
+    }
+
+    /// Takes over from the peer. A power-off is cancelled once `is_wanted` no longer holds. Returns the index of the takeover.
     pub(crate) async fn attempt(
         &self,
-        action: Option<FenceAction>,
-        is_peer_on: bool,
+        method: Method,
         by: String,
         is_wanted: impl Fn() -> bool + Send + Sync,
     ) -> Result<LogIndex, BackendError> {
-        let Fencer { me, platform, consensus, interlock, .. } = &self.fencer;
+        let Fencer { me, platform, interlock, .. } = &self.fencer;
         let _hold = interlock.hold().ok_or_else(|| BackendError::Refused(format!("cannot take over: {RESTARTING}")))?;
-        let before = consensus.apply_whole_log().map_err(|e| store_failed(&e))?;
+        let before = self.whole_log()?;
         let peer = self.check_current(&before)?;
         let name = before.state.name_of(peer);
         let registration = before.state.registration_of(peer);
-        let recheck = || self.recheck(&consensus.apply_whole_log().map_err(|e| store_failed(&e))?, registration);
-        let mut took = None;
-        if action.is_some() {
-            tracing::warn!("fencing node {name}, to continue alone");
-            let stopwatch = self.fencer.start_stopwatch(peer);
-            let cut = self.cut_power(peer, is_wanted, || recheck().is_ok()).await;
-            let result = cut.said.expect(FenceAction::Off.word(), 0);
-            result.map_err(|why| BackendError::Unknown(format!("cannot fence {name}: {why}")))?;
-            if is_peer_on {
-                took = stopwatch.read(&cut, &consensus.apply_whole_log().map_err(|e| store_failed(&e))?.state);
+        let (action, took) = match method {
+            Method::PowerOff { requested, is_known_on } => {
+                (Some(requested), self.fence(&before.state, peer, is_known_on, is_wanted).await?)
             }
-        }
-        if let Some(sign) = self.liveness_evidence(&before.state, peer, action.is_none()).await {
-            return Err(match action {
-                None => BackendError::Refused(format!(
-                    "{name} is not powered off: {sign}; nothing was changed. Power it off, then run `pkgctl fence \
-                     confirm {name}` again"
-                )),
-                Some(_) => BackendError::Unknown(format!(
-                    "the fence device reports that {name} is off, but {sign}; check that it controls the right machine"
-                )),
-            });
-        }
+            Method::ConfirmedByOperator => (None, None),
+        };
+        self.verify_off(&before.state, peer, method).await?;
         // Only the check after the freeze is binding. This one avoids a needless restart.
-        recheck()?;
+        self.recheck(&self.whole_log()?, registration)?;
         if self.has_stopped_raft.swap(true, Ordering::SeqCst) {
             return Err(BackendError::Unknown("another takeover is in progress; see `pkgctl status`".to_owned()));
         }
@@ -176,7 +175,51 @@ impl<P: Platform> Takeover<P> {
         result
     }
 
-    /// P6 and P7.
+    /// The state that results from every stored entry, including those that are not known to be committed.
+    fn whole_log(&self) -> Result<AppliedState, BackendError> {
+        self.fencer.consensus.apply_whole_log().map_err(|e| store_failed(&e))
+    }
+
+    /// Has the peer's device power it off (P5). Returns how long that took, if it can be timed.
+    async fn fence(
+        &self,
+        before: &State,
+        peer: NodeId,
+        is_known_on: bool,
+        is_wanted: impl Fn() -> bool + Send + Sync,
+    ) -> Result<Option<Millis>, BackendError> {
+        let name = before.name_of(peer);
+        let registration = before.registration_of(peer);
+        tracing::warn!("fencing node {name}, to continue alone");
+        let stopwatch = self.fencer.start_stopwatch(peer);
+        let is_current = || self.whole_log().and_then(|whole| self.recheck(&whole, registration)).is_ok();
+        let cut = self.cut_power(peer, is_wanted, is_current).await;
+        let result = cut.said.expect(FenceAction::Off.word(), 0);
+        result.map_err(|why| BackendError::Unknown(format!("cannot fence {name}: {why}")))?;
+        if !is_known_on {
+            return Ok(None);
+        }
+        Ok(stopwatch.read(&cut, &self.whole_log()?.state))
+    }
+
+    /// Fails if the peer shows any sign of life, whatever the device or the operator has said (P5).
+    async fn verify_off(&self, state: &State, peer: NodeId, method: Method) -> Result<(), BackendError> {
+        let counts_heartbeats = matches!(method, Method::ConfirmedByOperator);
+        let Some(sign) = self.liveness_evidence(state, peer, counts_heartbeats).await else { return Ok(()) };
+        let name = state.name_of(peer);
+        Err(match method {
+            Method::ConfirmedByOperator => BackendError::Refused(format!(
+                "{name} is not powered off: {sign}; nothing was changed. Power it off, then run `pkgctl fence \
+                 confirm {name}` again"
+            )),
+            Method::PowerOff { .. } => BackendError::Unknown(format!(
+                "the fence device reports that {name} is off, but {sign}; check that it controls the right machine"
+            )),
+        })
+    }
+
+    /// Stops Raft, so that no entry can arrive after the last check (P6). Then stores the result of the whole log as a snapshot in
+    /// which this node is the only voter (P7).
     async fn commit(&self, proof: PeerOff, registration: Registration) -> Result<LogIndex, BackendError> {
         let consensus = &self.fencer.consensus;
         let mut whole = consensus.freeze().await.map_err(|e| store_failed(&e))?;
@@ -187,7 +230,7 @@ impl<P: Platform> Takeover<P> {
         Ok(index)
     }
 
-    /// P4. Returns the peer.
+    /// Only a node that has voted throughout, and has registered since its boot, has every committed entry (P4). Returns the peer.
     fn check_current(&self, whole: &AppliedState) -> Result<NodeId, BackendError> {
         // A store that was restored under a running keeper can lack that keeper's session.
         let registered = self.view.get().registered.filter(|session: &SessionId| session.0 <= whole.state.applied.0);
@@ -199,7 +242,7 @@ impl<P: Platform> Takeover<P> {
         })
     }
 
-    /// P6: a peer that has registered may have booted after it was seen to be off.
+    /// Fails if the peer has registered meanwhile, because it may have booted after it was seen to be off (P6).
     fn recheck(&self, whole: &AppliedState, before: Registration) -> Result<(), BackendError> {
         let peer = self.check_current(whole)?;
         if whole.state.registration_of(peer) == before {
@@ -235,7 +278,7 @@ impl<P: Platform> Takeover<P> {
 
 /// Some addresses of the node's packages, each with whether it is announced by ARP or neighbour discovery.
 fn floating_addresses(state: &State, node: NodeId) -> Vec<(IpResource, bool)> {
-    let owned = state.packages.values().filter(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
+    let owned = state.packages.values().filter(|entry| entry.is_owned_by(node));
     let address = |resource: &Resource| {
         let uses_arp = resource.options.ip.announce.is_arp();
         Some((resource.hold().address()?.clone(), uses_arp))

@@ -16,15 +16,15 @@ use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::operations::Namespace;
 use crate::api::types::two_node::GatewayTest;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
-use crate::engine::command::Entry;
-use crate::engine::drift::FileReport;
-use crate::engine::fence::FenceAction;
-use crate::engine::fence::call::{FenceAsk, FenceSaid};
 use crate::engine::kv::Range;
-use crate::engine::level::ProgramVersion;
-use crate::engine::planner::{Note, outdated_members};
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::fence::call::{CommandOutcome, FenceAsk};
+use crate::engine::model::command::Entry;
+use crate::engine::model::level::ProgramVersion;
 use crate::engine::replication::{Adoption, CopyId, Lineage};
-use crate::engine::scan::{EventStream, Scan};
+use crate::engine::reporting::drift::FileReport;
+use crate::engine::reporting::scan::{EventStream, Scan};
+use crate::engine::scheduling::planner::{Note, outdated_members};
 use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
@@ -51,7 +51,7 @@ impl<P: Platform> Backend for Agent<P> {
         Ok((committed.index, committed.reply))
     }
 
-    async fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> FenceSaid {
+    async fn fence_ask(&self, member: NodeId, ask: FenceAsk) -> CommandOutcome {
         self.fencer.answer_on(member, ask).await
     }
 

@@ -8,11 +8,12 @@ use crate::agent::Agent;
 use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::platform::Platform;
 use crate::api::types::Examined;
-use crate::engine::{Feature, NodeId, State, steering};
+use crate::engine::network::steering;
+use crate::engine::{Feature, NodeId, State};
 use crate::package::conflict::find_conflicts;
 use crate::package::kind::DELAY_KEY;
 use crate::package::need::Meaning;
-use crate::package::{Conflict, Examination, Finding, Package, ResourceName, Thing, addresses, needs};
+use crate::package::{Conflict, Examination, NodeProblem, Package, ResourceName, Thing, addresses, needs};
 
 /// Slightly longer than a node's timeout for each of its checks.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -81,7 +82,7 @@ impl<P: Platform> Agent<P> {
         let (mut examination, outcomes) = futures::future::join(examination, outcomes).await;
         let mount_points = self.consensus.read(|state| state.mount_points(&package));
         for need in needs(&package) {
-            let is_about = |finding: &Finding| finding.resource == need.resource && finding.key == need.key;
+            let is_about = |finding: &NodeProblem| finding.resource == need.resource && finding.key == need.key;
             if let Some(path) = need.path()
                 && examination.findings.iter().any(is_about)
                 && self.platform.leads_into(path, &mount_points).await
@@ -108,7 +109,7 @@ impl<P: Platform> Agent<P> {
     fn is_in_use_by_package(&self, thing: &Thing) -> bool {
         let (Thing::Unmounted(_) | Thing::FreePort(_)) = thing else { return false };
         self.consensus.read(|state| {
-            let mut owned = state.packages.values().filter(|p| p.owner.as_ref().is_some_and(|o| o.node == self.me));
+            let mut owned = state.packages.values().filter(|p| p.is_owned_by(self.me));
             owned.any(|entry| {
                 let reports = entry.report.iter().flat_map(|report| &report.resources);
                 let up: Vec<_> = reports.filter(|one| one.state.is_up_or_failed()).map(|one| &one.name).collect();
@@ -120,7 +121,7 @@ impl<P: Platform> Agent<P> {
     /// Whether a package that this node owns has the address.
     fn holds(&self, address: IpAddr) -> bool {
         self.consensus.read(|state| {
-            let mut owned = state.packages.values().filter(|p| p.owner.as_ref().is_some_and(|o| o.node == self.me));
+            let mut owned = state.packages.values().filter(|p| p.is_owned_by(self.me));
             owned.any(|entry| addresses(&entry.definition).any(|(_, held)| held == address))
         })
     }
@@ -176,10 +177,10 @@ fn compare_images(nodes: &mut [Examined]) {
 }
 
 /// Conflicts with members and other packages, for which the cluster would reject the package on any node.
-fn cluster_conflicts(state: &State, package: &Package) -> Vec<Finding> {
+fn cluster_conflicts(state: &State, package: &Package) -> Vec<NodeProblem> {
     let own = addresses(package).filter_map(|(resource, address)| {
         let node = state.node_at(address)?;
-        Some(Finding {
+        Some(NodeProblem {
             resource: resource.clone(),
             key: "address".to_owned(),
             what: format!("{address} is the address of node {} itself", node.name),

@@ -7,9 +7,9 @@ use futures::{StreamExt, stream};
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::engine::LogIndex;
-use crate::engine::event::Event;
-use crate::engine::recent::HistoryEnd;
-use crate::engine::scan::{EventStream, Scan};
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::recent::HistoryEnd;
+use crate::engine::reporting::scan::{EventStream, Scan};
 
 /// The size of a batch from memory.
 const BATCH_MAX: usize = 500;

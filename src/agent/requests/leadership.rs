@@ -9,7 +9,8 @@ use crate::agent::Agent;
 use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::platform::Platform;
 use crate::api::backend::BackendError;
-use crate::engine::{NodeId, codec};
+use crate::engine::NodeId;
+use crate::engine::base::codec;
 use crate::raft::peers::{PeerCall, PeerError, Peers};
 use crate::raft::{MembersError, RaftStatus};
 

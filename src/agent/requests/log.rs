@@ -8,7 +8,7 @@ use crate::agent::platform::Platform;
 use crate::api::routes::read_log;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::{LogPart, LogWindow};
-use crate::engine::redact::Redactor;
+use crate::engine::access::redact::Redactor;
 use crate::package::PackageName;
 
 impl<P: Platform> Agent<P> {

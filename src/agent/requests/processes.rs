@@ -9,12 +9,12 @@ use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::operations::secrets::Secrets;
 use crate::agent::platform::Platform;
 use crate::api::types::operations::{Namespace, RELOAD_WATCH, reload_limit};
+use crate::engine::lifecycle::rollout::{self, definition};
 use crate::engine::replication::Role;
-use crate::engine::rollout::{self, definition};
 use crate::engine::{NodeId, SessionId, Token};
 use crate::package::kind::Hold;
 use crate::package::parse::signal::word;
-use crate::package::{On, PackageName, Question, Resource, ResourceName};
+use crate::package::{CheckMethod, On, PackageName, Resource, ResourceName};
 use crate::resource::instance::CHECK_VARIABLE;
 use crate::resource::replica::Request;
 use crate::resource::{Target, check, reload};
@@ -104,7 +104,7 @@ impl<P: Platform> Agent<P> {
         let deadline = self.platform.now() + target.resource.start_timeout.duration();
         loop {
             let health = match &target.resource.check {
-                Some(check) if check.question == Question::Own && target.resource.is_replicated() => {
+                Some(check) if check.question == CheckMethod::Own && target.resource.is_replicated() => {
                     self.keeper_host.check_replica(target).await
                 }
                 Some(check) => check::ask(self.keeper_host.as_ref(), target, check).await.map_err(|unwell| unwell.why),

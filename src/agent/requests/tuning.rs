@@ -12,7 +12,7 @@ use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::platform::Platform;
 use crate::api::types::MeasuredNode;
 use crate::engine::NodeId;
-use crate::engine::tuning::{NodeMeasurement, all_but_the_slowest};
+use crate::engine::membership::tuning::{NodeMeasurement, all_but_the_slowest};
 use crate::package::Millis;
 
 /// Added to the duration of the measurement to give the response timeout.

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::permits::WholeValues;
 use crate::api::failure::ApiError;
-use crate::engine::marker::Author;
+use crate::engine::reporting::marker::Author;
 
 const SOMEONE: &str = "a user";
 /// The tables of a resource whose keys its author has chosen.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::body::By;
 use crate::api::route::{Effect, Route};
-use crate::engine::output::plain_text;
+use crate::engine::reporting::output::plain_text;
 use crate::net::http::{Caller, Login};
 
 /// Each kind of line is logged at most this often within a [`WINDOW`].

@@ -16,9 +16,9 @@ use crate::api::failure::ApiError;
 use crate::api::types::backup::{BackupStart, RestoreRequest, Restored};
 use crate::blocking;
 use crate::engine::Rejected;
-use crate::engine::backup::Settings;
+use crate::engine::apply::backup::Settings;
 use crate::engine::kv::Range;
-use crate::engine::state::State as ClusterState;
+use crate::engine::model::state::State as ClusterState;
 use crate::package;
 use crate::package::kind::Hold;
 

@@ -1,4 +1,4 @@
-//! Starts the rotation of the CA and reports its progress (`engine::credentials`).
+//! Starts the rotation of the CA and reports its progress (`engine::access::credentials`).
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::api::types::credentials::{CaRotationStatus, Renewals};
-use crate::engine::credentials::{CredentialChange, NewCa};
+use crate::engine::access::credentials::{CredentialChange, NewCa};
 use crate::engine::{Command, State as ClusterState};
 use crate::net::identity::Authority;
 use crate::net::random;

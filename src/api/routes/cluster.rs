@@ -14,7 +14,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest};
 use crate::engine::apply::removal_waits_for_nobody;
-use crate::engine::state::State as ClusterState;
+use crate::engine::model::state::State as ClusterState;
 use crate::engine::{Command, Feature, NodeId, SessionId};
 use crate::package::{Millis, PackageName};
 use crate::raft::PeerProgress;
@@ -146,7 +146,7 @@ pub(super) async fn leave<D: Backend>(
     let session =
         backend.read(|state| (state.supports(Feature::ShutdownAnnouncements)).then(|| state.session_of(me)).flatten());
     if let Some(session) = session {
-        evacuation.begin(Command::SayEnding { session, ends: true, stops: query.ends }).await?;
+        evacuation.begin(Command::ReportShutdown { session, ends: true, stops: query.ends }).await?;
     }
     let leaving = evacuation.move_packages().await?;
     if query.ends {
@@ -165,7 +165,7 @@ pub(super) async fn leave<D: Backend>(
 mod tests {
     use super::*;
     use crate::engine::Nonce;
-    use crate::engine::state::Session;
+    use crate::engine::model::state::Session;
 
     #[test]
     fn node_is_unresponsive_only_if_keeper_and_leader_agree() {

@@ -6,8 +6,8 @@ use futures::future::join_all;
 
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::fence::call::{CODE_ON, FenceAsk, FenceSaid};
-use crate::engine::standalone::Former;
+use crate::engine::membership::fence::call::{CODE_ON, CommandOutcome, FenceAsk};
+use crate::engine::membership::standalone::Former;
 use crate::engine::{Feature, NodeId, State};
 use crate::package::NodeName;
 
@@ -19,7 +19,7 @@ pub(super) async fn check<D: Backend>(backend: &D, node: NodeId) -> Result<(), A
 
 /// Fails if the node's fence devices report that it is on. Devices that do not answer prove nothing.
 pub(super) async fn check_device<D: Backend>(backend: &D, node: NodeId) -> Result<(), ApiError> {
-    if !backend.read(|state| state.fence_devices.contains_key(&node)) {
+    if !backend.read(|state| state.has_fence_device(node)) {
         return Ok(());
     }
     // Without quorum, the state can show members as up that are not, so this node is asked first.
@@ -32,15 +32,15 @@ pub(super) async fn check_device<D: Backend>(backend: &D, node: NodeId) -> Resul
     });
     for asker in askers {
         match backend.fence_ask(asker, FenceAsk::HasPower { node }).await {
-            FenceSaid::Absent => {}
-            FenceSaid::Ran { code: CODE_ON, .. } => {
+            CommandOutcome::Absent => {}
+            CommandOutcome::Ran { code: CODE_ON, .. } => {
                 let name = backend.read(|state| state.name_of(node));
                 return Err(ApiError::conflict(format!(
                     "{name} is not powered off: its fence device reports that it is on. Nothing was changed; run `pkgctl fence \
                      off {name}`, or add --force if you have verified that the device is wrong"
                 )));
             }
-            FenceSaid::Ran { .. } | FenceSaid::Failed { .. } => break,
+            CommandOutcome::Ran { .. } | CommandOutcome::Failed { .. } => break,
         }
     }
     Ok(())
@@ -96,8 +96,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::engine::standalone::Standalone;
-    use crate::engine::state::Node;
+    use crate::engine::membership::standalone::Standalone;
+    use crate::engine::model::state::Node;
     use crate::engine::{ClusterId, LogIndex, Nonce, WallMillis};
 
     fn name(of: &str) -> NodeName {

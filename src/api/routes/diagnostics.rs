@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::body::{Body, QueryParams};
 use crate::api::backend::Backend;
 use crate::api::types::diagnostics::{NodeDiagnostics, Redaction};
-use crate::engine::drift::FileReport;
+use crate::engine::reporting::drift::FileReport;
 
 /// `GET /v1/diagnostics?logs=true`.
 #[derive(Deserialize)]

@@ -15,12 +15,12 @@ use super::{confirm_off, two_node};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, FenceAddRequest, FenceOrder, FenceRequest, FenceSet, FenceTest, FenceView};
-use crate::engine::fence::call::{FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::fence::levels::DeviceView;
-use crate::engine::fence::metadata::{Metadata, leaves_node_running, needs_unfencing, not_a_power_switch};
-use crate::engine::fence::{FenceDevice, LeveledDevice};
-use crate::engine::operator::Grant;
-use crate::engine::state::State as ClusterState;
+use crate::engine::access::operator::Grant;
+use crate::engine::membership::fence::call::{CommandOutcome, FenceAsk, FenceVerb};
+use crate::engine::membership::fence::levels::DeviceView;
+use crate::engine::membership::fence::metadata::{Metadata, leaves_node_running, needs_unfencing, not_a_power_switch};
+use crate::engine::membership::fence::{FenceDevice, LeveledDevice};
+use crate::engine::model::state::State as ClusterState;
 use crate::engine::{Command, NodeId, Rejected};
 use crate::package::NodeName;
 
@@ -46,7 +46,7 @@ fn mask_for(granted: Option<&Extension<Grant>>) -> fn(&FenceDevice) -> FenceDevi
 fn view(state: &ClusterState, id: NodeId, node: &NodeName, mask: fn(&FenceDevice) -> FenceDevice) -> FenceView {
     FenceView {
         node: node.clone(),
-        device: state.fence_devices.get(&id).map(mask),
+        device: state.first_fence_device(id).map(mask),
         fencing: state.fencing.get(&id).cloned(),
         fenced: state.fenced.get(&id).copied(),
         waiting: state.waiting_for(id).into_iter().cloned().collect(),
@@ -113,7 +113,7 @@ async fn validate<D: Backend>(
         let mut known = None;
         let mut keeps_power = leaves_node_running(&device.agent);
         for (member, response) in query_all_members(backend, &ask).await {
-            keeps_power |= matches!(&response, FenceSaid::Ran { output, .. } if needs_unfencing(output));
+            keeps_power |= matches!(&response, CommandOutcome::Ran { output, .. } if needs_unfencing(output));
             match parse_metadata(&response) {
                 Ok(metadata) => known = known.or(Some(metadata)),
                 Err(why) => drop(missing.insert(member, why)),
@@ -134,9 +134,9 @@ async fn validate<D: Backend>(
     Ok(missing)
 }
 
-fn parse_metadata(response: &FenceSaid) -> Result<Metadata, String> {
+fn parse_metadata(response: &CommandOutcome) -> Result<Metadata, String> {
     response.expect("metadata", 0)?;
-    let FenceSaid::Ran { output, .. } = response else { return Err("the fence agent did not run".to_owned()) };
+    let CommandOutcome::Ran { output, .. } = response else { return Err("the fence agent did not run".to_owned()) };
     Metadata::read(output).ok_or_else(|| "the output is not valid fence agent metadata".to_owned())
 }
 
@@ -152,7 +152,7 @@ pub(super) async fn test<D: Backend>(State(backend): State<D>, PathName(given): 
     require_device(&backend, &name, node)?;
     let monitor = query_all_members(&backend, &FenceAsk::Run { node, verb: FenceVerb::Monitor }).await;
     let backend = &backend;
-    let with_status = |(from, monitor): (NodeName, FenceSaid)| async move {
+    let with_status = |(from, monitor): (NodeName, CommandOutcome)| async move {
         let member = backend.read(|state| state.node_named(&from))?;
         let asked = backend.wall();
         let status = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::Status }).await;
@@ -163,13 +163,13 @@ pub(super) async fn test<D: Backend>(State(backend): State<D>, PathName(given): 
 }
 
 /// `POST /v1/fences/N/on`: powers the node on from the first member that has the fence agent.
-pub async fn on<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<FenceSaid> {
+pub async fn on<D: Backend>(State(backend): State<D>, PathName(given): PathName) -> Answer<CommandOutcome> {
     let (name, node) = resolve_node(&backend, &given)?;
     require_device(&backend, &name, node)?;
-    let mut response = FenceSaid::Absent;
+    let mut response = CommandOutcome::Absent;
     for (member, _) in members(&backend) {
         response = backend.fence_ask(member, FenceAsk::Run { node, verb: FenceVerb::On }).await;
-        if response != FenceSaid::Absent {
+        if response != CommandOutcome::Absent {
             break;
         }
     }
@@ -227,7 +227,7 @@ fn resolve_node<D: Backend>(backend: &D, given: &str) -> Result<(NodeName, NodeI
 }
 
 fn require_device<D: Backend>(backend: &D, name: &NodeName, node: NodeId) -> Result<(), ApiError> {
-    let has = backend.read(|state| state.fence_devices.contains_key(&node));
+    let has = backend.read(|state| state.has_fence_device(node));
     if has { Ok(()) } else { Err(Rejected::NoFenceDevice { node: name.clone() }.into()) }
 }
 
@@ -242,7 +242,7 @@ fn members<D: Backend>(backend: &D) -> Vec<(NodeId, NodeName)> {
     })
 }
 
-async fn query_all_members<D: Backend>(backend: &D, request: &FenceAsk) -> Vec<(NodeName, FenceSaid)> {
+async fn query_all_members<D: Backend>(backend: &D, request: &FenceAsk) -> Vec<(NodeName, CommandOutcome)> {
     let one = |(id, name): (NodeId, NodeName)| async move { (name, backend.fence_ask(id, request.clone()).await) };
     join_all(members(backend).into_iter().map(one)).await
 }

@@ -16,10 +16,10 @@ use super::body::{QueryParams, name};
 use super::permits::WholeValues;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::event::{Detail, Event, Gap};
-use crate::engine::incident::Incident;
-use crate::engine::incident::Incidents;
-use crate::engine::scan::{Packages, Scan, Unreadable};
+use crate::engine::reporting::event::{Detail, Event, Gap};
+use crate::engine::reporting::incident::Incident;
+use crate::engine::reporting::incident::Incidents;
+use crate::engine::reporting::scan::{Packages, Scan, Unreadable};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 

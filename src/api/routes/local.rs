@@ -114,7 +114,7 @@ pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Ro
 pub async fn end_standalone<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
     confirm_off::check_former_members(&backend).await?;
     let from = backend.read(|state| state.standalone.as_ref().map(|standalone| standalone.from));
-    let changed = change(&backend, Command::SayWhole, By(by.clone())).await?;
+    let changed = change(&backend, Command::EndStandalone, By(by.clone())).await?;
     let from = from.map_or_else(|| "the old cluster".to_owned(), |from| format!("cluster {from}"));
     tracing::warn!("{by} confirmed that {from} will never return");
     Ok(changed)

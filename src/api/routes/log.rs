@@ -20,8 +20,8 @@ use crate::api::failure::ApiError;
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::{LogPart, LogWindow};
 use crate::blocking;
-use crate::engine::log_times::{TIMESTAMPS_HEADER, stamp, timed_lines};
-use crate::engine::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES, merge};
+use crate::engine::reporting::log_times::{TIMESTAMPS_HEADER, stamp, timed_lines};
+use crate::engine::reporting::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES, merge};
 use crate::engine::{NodeId, Rejected};
 use crate::package::PackageName;
 

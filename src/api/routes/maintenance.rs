@@ -11,9 +11,9 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::keep_running::KeepRunning;
 use crate::api::types::{Changed, WorkedOn};
-use crate::engine::maintenance::Scope;
-use crate::engine::outcome::operation::Deferred;
-use crate::engine::outcome::rollout::RolloutStatus;
+use crate::engine::reporting::outcome::operation::Deferred;
+use crate::engine::reporting::outcome::rollout::RolloutStatus;
+use crate::engine::scheduling::maintenance::Scope;
 use crate::engine::{Command, Feature, WallMillis};
 use crate::package::PackageName;
 

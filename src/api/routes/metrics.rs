@@ -23,10 +23,10 @@ use crate::api::types::NodeStatus;
 use crate::api::types::overview::Overview;
 use crate::blocking;
 use crate::engine::State as ClusterState;
-use crate::engine::check_warning::CheckProblem;
-use crate::engine::placement::readiness::{ReadinessView, Verdict, verdicts};
 use crate::engine::replication::{ReplicaStatus, ReplicaView, Role, replicas};
-use crate::engine::view::StateWord;
+use crate::engine::reporting::check_warning::CheckProblem;
+use crate::engine::reporting::view::StateWord;
+use crate::engine::scheduling::placement::readiness::{ReadinessView, Verdict, verdicts};
 use crate::package::{Millis, NodeName};
 use crate::raft::RaftStatus;
 

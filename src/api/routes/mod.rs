@@ -12,7 +12,6 @@ mod definition;
 mod description;
 mod diagnostics;
 mod fence;
-mod health;
 mod hosts;
 mod incidents;
 mod kv;

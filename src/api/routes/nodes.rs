@@ -81,7 +81,7 @@ pub async fn undrain<D: Backend>(
     });
     let stays = match left {
         Some(session) => {
-            let command = Command::SayEnding { session, ends: false, stops: false };
+            let command = Command::ReportShutdown { session, ends: false, stops: false };
             Some(change(&backend, command, by.clone()).await?)
         }
         None => None,

@@ -1,4 +1,4 @@
-//! Serves the outcome of an accepted request, as `engine::outcome` decides it.
+//! Serves the outcome of an accepted request, as `engine::reporting::outcome` decides it.
 
 use axum::Json;
 use axum::extract::State;
@@ -11,8 +11,8 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::OutcomeReport;
 use crate::engine::LogIndex;
-use crate::engine::outcome::operation::{Facts, Operation, Verdict};
-use crate::engine::outcome::{Outcome, UNSERVED_GRACE};
+use crate::engine::reporting::outcome::operation::{Facts, Operation, Verdict};
+use crate::engine::reporting::outcome::{Outcome, UNSERVED_GRACE};
 use crate::package::PackageName;
 
 /// `POST /v1/outcome`. While a package runs but serves no clients, the response waits for the grace period.

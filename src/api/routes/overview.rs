@@ -15,18 +15,18 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::body::QueryParams;
-use super::health::{AGENT_GONE_AFTER, Inputs, silence};
 use super::status::assess;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
+use crate::api::health::{AGENT_GONE_AFTER, Inputs, silence};
 use crate::api::local::{Local, LocalFacts};
 use crate::api::types::Status;
 use crate::api::types::overview::{Headline, Overview, PackageSummary};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::Barred;
-use crate::engine::planner::Note;
-use crate::engine::standby::{Standby, standbys};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::standby::{Standby, standbys};
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::planner::Note;
 use crate::engine::{LogIndex, NodeId, State as ClusterState, WallMillis};
 use crate::keeper_protocol::LeaseView;
 use crate::package::Millis;
@@ -173,7 +173,7 @@ fn json(state: &ClusterState, known: &Inputs) -> Bytes {
 fn summary<'a>(
     state: &'a ClusterState,
     view: PackageView,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'a>,
 ) -> Option<PackageSummary> {
     let mut summary = PackageSummary::of(view);
@@ -188,14 +188,14 @@ fn summary<'a>(
             Standby::RuledOut(why) => drop(summary.out.insert(node, why)),
         }
     }
-    let wishes = &entry.definition.wishes;
+    let constraints = &entry.definition.constraints;
     Some(PackageSummary {
         in_maintenance: state.maintenance.of(&summary.name).is_some(),
         standbys: usable,
         unready,
-        after: wishes.after.iter().cloned().collect(),
-        with: wishes.with.iter().cloned().collect(),
-        apart_from: wishes.apart_from.iter().cloned().collect(),
+        after: constraints.after.iter().cloned().collect(),
+        with: constraints.with.iter().cloned().collect(),
+        apart_from: constraints.apart_from.iter().cloned().collect(),
         ..summary
     })
 }

@@ -14,16 +14,16 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::misspelt::Suspect;
 use crate::api::types::{Changed, CheckRequest, Examined, NodeRequest, Owner, PackageDetail, StopRequest, Stopped};
+use crate::engine::access::operator::Grant;
 use crate::engine::apply::check_same_database;
-use crate::engine::command::StopScope;
-use crate::engine::containment::OwedStop;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::operator::Grant;
-use crate::engine::placement::Barred;
-use crate::engine::placement::move_target::{self, Choice, Refusal, Request};
-use crate::engine::placement::readiness::{ReadinessView, verdicts};
-use crate::engine::state::{Eligibility, PackageEntry, State as ClusterState};
-use crate::engine::view::PackageView;
+use crate::engine::lifecycle::containment::OwedStop;
+use crate::engine::model::command::StopScope;
+use crate::engine::model::state::{Eligibility, PackageEntry, State as ClusterState};
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::placement::move_target::{self, Choice, Refusal, Request};
+use crate::engine::scheduling::placement::readiness::{ReadinessView, verdicts};
 use crate::engine::{Command, LogIndex, Rejected};
 use crate::package::{NodeName, Package, PackageName};
 
@@ -147,7 +147,7 @@ pub(super) async fn show<D: Backend>(
         let view = facts.correct(&node, super::status::detailed(state, &package, &notes)?).masked();
         let definition = entry.definition.clone();
         let definition = if is_admin(granted.as_ref()) { definition } else { definition.masked() };
-        let findings = super::health::restarts(state, entry);
+        let findings = crate::api::health::restarts(state, entry);
         Some(PackageDetail { view, definition, events, findings, disabled_nodes: disabled_nodes(entry) })
     });
     Ok(Json(detail.ok_or(Rejected::NoSuchPackage { package })?))
@@ -276,7 +276,7 @@ pub(super) fn choose(
     state: &ClusterState,
     package: &PackageName,
     to: Option<&NodeName>,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     by: &str,
     force: bool,
 ) -> Result<Choice, ApiError> {
@@ -288,7 +288,7 @@ pub(super) fn choose_or_displace(
     state: &ClusterState,
     package: &PackageName,
     to: Option<&NodeName>,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     by: &str,
     force: bool,
 ) -> Result<Choice, ApiError> {

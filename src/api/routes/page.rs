@@ -72,7 +72,7 @@ fn file(kind: &'static str, text: &'static str) -> Response {
 mod tests {
     use regex_lite::Regex;
 
-    use crate::engine::reason::Reason;
+    use crate::engine::reporting::reason::Reason;
 
     #[test]
     fn the_web_ui_removes_the_next_owner_from_a_reason() {

@@ -14,8 +14,8 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::route::Route;
 use crate::api::types::Asker;
-use crate::engine::operator::{Grant, Role};
-use crate::engine::output::hidden;
+use crate::engine::access::operator::{Grant, Role};
+use crate::engine::reporting::output::hidden;
 use crate::net::http::Caller;
 use crate::net::identity::Subject;
 

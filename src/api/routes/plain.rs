@@ -17,7 +17,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::route::Route;
 use crate::engine::NodeId;
-use crate::engine::state::State as ClusterState;
+use crate::engine::model::state::State as ClusterState;
 
 /// The routes of `http_listen`.
 pub fn plain_routes<D: Backend>(backend: D) -> Router {

@@ -12,17 +12,17 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::local::Local;
 use crate::api::types::{NodeVerdict, PlanRequest, Verdict};
-use crate::engine::batch::{self, Batch, BatchPlan};
-use crate::engine::command::StopScope;
-use crate::engine::forecast::Forecast;
-use crate::engine::forecast::{Supposition, predict};
-use crate::engine::maintenance::Scope;
-use crate::engine::outcome::operation::move_refusal;
-use crate::engine::placement::{Barred, Candidate, Ruled, place, readiness};
-use crate::engine::planner::Observations;
+use crate::engine::apply::batch::{self, Batch, BatchPlan};
+use crate::engine::model::command::StopScope;
+use crate::engine::model::state::State as ClusterState;
 use crate::engine::replication::Group;
-use crate::engine::state::State as ClusterState;
-use crate::engine::view::explained_view;
+use crate::engine::reporting::outcome::operation::move_refusal;
+use crate::engine::reporting::view::explained_view;
+use crate::engine::scheduling::forecast::Forecast;
+use crate::engine::scheduling::forecast::{Scenario, predict};
+use crate::engine::scheduling::maintenance::Scope;
+use crate::engine::scheduling::placement::{Candidate, ExcludedNodes, Ruled, place, readiness};
+use crate::engine::scheduling::planner::Observations;
 use crate::engine::{Command, Rejected, WallMillis};
 use crate::package::{NodeName, PackageName};
 
@@ -55,8 +55,9 @@ pub(super) async fn plan<D: Backend>(
     By(by): By,
     QueryParams(wanted): QueryParams<PlanQuery>,
 ) -> Result<Json<Preview>, ApiError> {
-    let suppose =
-        |state: &ClusterState, barred: &Barred| (!wanted.pending).then(|| wanted.read(state, barred, &by)).transpose();
+    let suppose = |state: &ClusterState, barred: &ExcludedNodes| {
+        (!wanted.pending).then(|| wanted.read(state, barred, &by)).transpose()
+    };
     let Json(prediction) = preview(&backend, &by, suppose).await?;
     let staying = match wanted.drain.as_deref().map(node).transpose()? {
         Some(drained) => {
@@ -84,7 +85,7 @@ struct Staying {
     why: String,
 }
 
-fn staying(state: &ClusterState, barred: &Barred, drained: &NodeName, prediction: &Forecast) -> Vec<Staying> {
+fn staying(state: &ClusterState, barred: &ExcludedNodes, drained: &NodeName, prediction: &Forecast) -> Vec<Staying> {
     let id = state.node_named(drained);
     let mut staying = Vec::new();
     for (package, entry) in &state.packages {
@@ -101,7 +102,7 @@ fn staying(state: &ClusterState, barred: &Barred, drained: &NodeName, prediction
 async fn preview<D: Backend>(
     backend: &D,
     by: &str,
-    suppose: impl FnOnce(&ClusterState, &Barred) -> Result<Option<Supposition>, ApiError>,
+    suppose: impl FnOnce(&ClusterState, &ExcludedNodes) -> Result<Option<Scenario>, ApiError>,
 ) -> Result<Json<Forecast>, ApiError> {
     backend.linearize().await?;
     let local = backend.local();
@@ -119,9 +120,9 @@ pub(super) async fn of_definition<D: Backend>(
     By(by): By,
     Body(PlanRequest { definition }): Body<PlanRequest>,
 ) -> Result<Json<Forecast>, ApiError> {
-    let suppose = |state: &ClusterState, _: &Barred| {
+    let suppose = |state: &ClusterState, _: &ExcludedNodes| {
         let replaces = state.packages.get(&definition.name).map(|entry| entry.revision);
-        Ok(Some(Supposition::Said(Command::DefinePackage { definition, replaces })))
+        Ok(Some(Scenario::Said(Command::DefinePackage { definition, replaces })))
     };
     preview(&backend, &by, suppose).await
 }
@@ -178,7 +179,7 @@ pub async fn why<D: Backend>(State(backend): State<D>, PathName(given): PathName
 }
 
 impl PlanQuery {
-    fn read(&self, state: &ClusterState, barred: &Barred, by: &str) -> Result<Supposition, ApiError> {
+    fn read(&self, state: &ClusterState, barred: &ExcludedNodes, by: &str) -> Result<Scenario, ApiError> {
         let at = self.node.as_deref().map(node).transpose()?;
         let all = [
             ("lose", &self.lose),
@@ -193,7 +194,7 @@ impl PlanQuery {
         ];
         let given: Vec<(&str, &str)> = all.into_iter().filter_map(|(what, of)| Some((what, of.as_deref()?))).collect();
         let command = match given[..] {
-            [("lose", lost)] => return Ok(Supposition::NodeLost(node(lost)?)),
+            [("lose", lost)] => return Ok(Scenario::NodeLost(node(lost)?)),
             [("drain", drained)] => Command::DrainNode { node: node(drained)?, until: None },
             [("undrain", drained)] => Command::UndrainNode { node: node(drained)? },
             [("resume", package)] => Command::EndMaintenance { scope: Scope::Package(name(package)?) },
@@ -212,7 +213,7 @@ impl PlanQuery {
                 ));
             }
         };
-        Ok(Supposition::Said(command))
+        Ok(Scenario::Said(command))
     }
 }
 

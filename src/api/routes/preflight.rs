@@ -1,7 +1,7 @@
 //! The live check before a move, drain, restart or update: the nodes are asked whether they can start the affected packages.
 //!
 //! The answers are recorded as readiness reports, so that the request and the planner decide on the same facts with
-//! `engine::preflight`.
+//! `engine::scheduling::preflight`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ use futures::{StreamExt, stream};
 use super::body::By;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::dependencies::dependents;
-use crate::engine::placement::{Obstacle, eligible};
-use crate::engine::state::{Desired, PackageEntry, Phase, State};
+use crate::engine::model::state::{Desired, PackageEntry, Phase, State};
+use crate::engine::scheduling::dependencies::dependents;
+use crate::engine::scheduling::placement::{Obstacle, eligible};
 use crate::engine::{Command, Feature, NodeId, Token};
-use crate::package::{Finding, NodeName, Package, PackageName};
+use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// Packages that are examined at the same time.
 pub(super) const SURVEY_CONCURRENCY: usize = 8;
@@ -43,11 +43,7 @@ pub(super) type Affected = BTreeMap<PackageName, Token>;
 pub(super) fn affected(state: &State, is_selected: impl Fn(&PackageEntry) -> bool) -> Affected {
     let selected = state.packages.values().filter(|entry| is_selected(entry));
     let all = selected.flat_map(|entry| dependents(state, entry).into_iter().chain([entry]));
-    all.filter_map(|entry| Some((entry.definition.name.clone(), entry.owner.as_ref()?.token))).collect()
-}
-
-pub(super) fn is_on(entry: &PackageEntry, node: NodeId) -> bool {
-    entry.owner.as_ref().is_some_and(|owner| owner.node == node)
+    all.filter_map(|entry| Some((entry.name().clone(), entry.owner.as_ref()?.token))).collect()
 }
 
 /// Answers that differ from the state and cannot be recorded: below level 3, or about a definition that is not stored yet.
@@ -69,10 +65,10 @@ impl Survey {
             let question = |entry: &PackageEntry| {
                 // On an owner that is starting or stopping, the check would report the package's own resources as
                 // conflicts.
-                let is_steady = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+                let is_steady = entry.is_running();
                 let can_answer = |node: NodeId| {
                     let is_up = state.session_of(node).is_some_and(|session| barred.get(session).is_none());
-                    is_up && (is_steady || !is_on(entry, node))
+                    is_up && (is_steady || !entry.is_owned_by(node))
                 };
                 let Package { name, nodes, .. } = &entry.definition;
                 let mut nodes = nodes.clone();
@@ -126,9 +122,10 @@ impl Survey {
 }
 
 /// The first finding that prevents a start. For a `stored` package, what its bases provide on any node does not count.
-fn first_blocker(state: &State, stored: Option<&PackageEntry>, findings: &[Finding]) -> Option<String> {
+fn first_blocker(state: &State, stored: Option<&PackageEntry>, findings: &[NodeProblem]) -> Option<String> {
     let provided = stored.map_or_default(|entry| state.provided_by_bases(entry));
-    let is_provided =
-        |finding: &Finding| provided.iter().any(|need| need.resource == finding.resource && need.key == finding.key);
-    findings.iter().find(|finding| finding.prevents_start && !is_provided(finding)).map(Finding::with_remedy)
+    let is_provided = |finding: &NodeProblem| {
+        provided.iter().any(|need| need.resource == finding.resource && need.key == finding.key)
+    };
+    findings.iter().find(|finding| finding.prevents_start && !is_provided(finding)).map(NodeProblem::with_remedy)
 }

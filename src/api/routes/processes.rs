@@ -10,7 +10,7 @@ use super::body::{Body, PathName, QueryParams, Root, name};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::{Namespace, ReloadRequest, Reloaded};
-use crate::engine::state::{PackageEntry, ResourceReport, State as ClusterState};
+use crate::engine::model::state::{PackageEntry, ResourceReport, State as ClusterState};
 use crate::engine::{Feature, NodeId, Rejected};
 use crate::package::parse::signal;
 use crate::package::{NodeName, On, PackageName, Resource, ResourceName};

@@ -11,14 +11,14 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::{CopyRequest, SeedRequest};
 use crate::api::types::{Changed, Examined};
-use crate::engine::command::StopScope;
+use crate::engine::model::command::StopScope;
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
 use crate::package::kind::Capabilities;
 use crate::package::kind::{DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, TARGET_KEY, VERSION_KEY};
 use crate::package::need::Meaning;
-use crate::package::{Finding, NodeName, Package, PackageName};
+use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// Each attempt takes up to 10 s, and continues the inspection that the previous one has started.
 const INSPECTION_ATTEMPTS: usize = 7;
@@ -41,9 +41,9 @@ pub(super) async fn seed<D: Backend>(
 ) -> Result<Json<Changed>, ApiError> {
     let package = name(&given)?;
     backend.linearize().await?;
-    let has_served = backend.read(|state| state.replication.get(&package).is_some_and(|it| it.claim.is_some()));
+    let has_served = backend.read(|state| state.has_served(&package));
     // Without `accept_loss`, a database that has served is only started, and a restored backup would be ignored.
-    let is_obstacle = |it: &Finding| {
+    let is_obstacle = |it: &NodeProblem| {
         if has_served && !accept_loss {
             return it.key == RESTORE_KEY;
         }
@@ -118,7 +118,7 @@ async fn check_node<D: Backend>(
     backend: &D,
     package: &PackageName,
     node: &NodeName,
-    is_obstacle: impl Fn(&Finding) -> bool,
+    is_obstacle: impl Fn(&NodeProblem) -> bool,
 ) -> Result<(), ApiError> {
     let definition = backend.read(|state| {
         let group = Group::of(state, state.packages.get(package)?)?;
@@ -131,7 +131,7 @@ async fn check_node<D: Backend>(
     let Some((definition, has_served)) = definition else { return Ok(()) };
     let Some(answer) = inspect(backend, &definition, |other| other == node).await.pop() else { return Ok(()) };
     let mut obstacles: Vec<String> =
-        answer.findings.iter().filter(|finding| is_obstacle(finding)).map(Finding::with_remedy).collect();
+        answer.findings.iter().filter(|finding| is_obstacle(finding)).map(NodeProblem::with_remedy).collect();
     // A server that has not been adopted yet may be running, even if its node's agent is not.
     if let Some(why) = answer.unasked
         && !answer.stranger
@@ -235,7 +235,7 @@ fn is_up<D: Backend>(backend: &D, node: &NodeName) -> bool {
     backend.read(|state| state.node_named(node).is_some_and(|id| state.session_of(id).is_some()))
 }
 
-fn is_incomplete(finding: &Finding) -> bool {
+fn is_incomplete(finding: &NodeProblem) -> bool {
     finding.incomplete_check().is_some()
 }
 
@@ -249,7 +249,7 @@ async fn inspect<D: Backend>(backend: &D, package: &Package, is_selected: impl F
 pub(super) async fn examine_completely<D: Backend>(backend: &D, package: &Package) -> Vec<Examined> {
     let mut answers = examine_until(backend, package, |_| true, is_complete).await;
     for answer in &mut answers {
-        if let Some(what) = answer.findings.iter().find_map(Finding::incomplete_check) {
+        if let Some(what) = answer.findings.iter().find_map(NodeProblem::incomplete_check) {
             answer.unasked = Some(what.to_owned());
             answer.findings.retain(|finding| !is_incomplete(finding));
         }
@@ -311,8 +311,7 @@ async fn submit<D: Backend>(
     of_node: impl FnOnce(NodeId) -> Change,
 ) -> Result<Json<Changed>, ApiError> {
     let package = name(package)?;
-    let (id, revision) =
-        backend.read(|state| (state.node_named(node), state.replication.get(&package).map(|stored| stored.revision)));
+    let (id, revision) = backend.read(|state| (state.node_named(node), state.replication_revision(&package)));
     let id = id.ok_or_else(|| Rejected::NoSuchNode { node: node.to_string() })?;
     let command = Command::ChangeReplication { package, revision: revision.unwrap_or_default(), change: of_node(id) };
     change(backend, command, by).await

@@ -9,7 +9,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::revisions::RevisionView;
 use crate::engine::Rejected;
-use crate::engine::operator::Grant;
+use crate::engine::access::operator::Grant;
 use crate::package::Package;
 
 /// `GET /v1/packages/P/revisions`, oldest first.

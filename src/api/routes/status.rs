@@ -7,16 +7,16 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 
 use super::body::QueryParams;
-use super::health::{self, Inputs, outdated_certificate, shutdown_risk, tolerance};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
+use crate::api::health::{self, Inputs, outdated_certificate, shutdown_risk, tolerance};
 use crate::api::local::Local;
 use crate::api::types::health::{FindingKind, has_kind};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
-use crate::engine::placement::{Barred, place};
-use crate::engine::planner::Note;
-use crate::engine::state::{Node, State as ClusterState};
-use crate::engine::view::{PackageView, explained_view};
+use crate::engine::model::state::{Node, State as ClusterState};
+use crate::engine::reporting::view::{PackageView, explained_view};
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::planner::Note;
 use crate::engine::{LogIndex, NodeId};
 use crate::net::http::Caller;
 use crate::net::identity::Subject;
@@ -93,7 +93,7 @@ pub(super) fn assess(state: &ClusterState, inputs: &Inputs) -> Status {
 /// Like [`explained_view`], but also marks the nodes that placement rules out, for example for lack of capacity.
 pub(super) fn detailed(state: &ClusterState, name: &PackageName, notes: &[Note]) -> Option<PackageView> {
     let mut view = explained_view(state, name, notes)?;
-    let placement = place(state, state.packages.get(name)?, &Barred::default());
+    let placement = place(state, state.packages.get(name)?, &ExcludedNodes::default());
     for node in view.nodes.iter_mut().filter(|node| node.eligible) {
         if let Some(ruled) = placement.ruled_out.iter().find(|ruled| ruled.name == node.name) {
             (node.eligible, node.why) = (false, ruled.obstacle.to_string());
@@ -130,7 +130,7 @@ fn cluster_status(state: &ClusterState, inputs: &Inputs) -> Option<ClusterStatus
 
 fn node_status(state: &ClusterState, id: NodeId, node: &Node, local: &Local) -> NodeStatus {
     let session = state.sessions.iter().rev().find(|(_, s)| s.node == id).map(|(id, _)| *id);
-    let owned = state.packages.iter().filter(|(_, p)| p.owner.as_ref().is_some_and(|o| o.node == id));
+    let owned = state.packages.iter().filter(|(_, p)| p.is_owned_by(id));
     NodeStatus {
         id,
         name: node.name.clone(),

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::api::backend::Backend;
 use crate::api::failure::Misspelling;
-use crate::engine::operator::Grant;
+use crate::engine::access::operator::Grant;
 
 /// Middleware that runs after authorization, which provides the caller's grant.
 pub(super) async fn suggest<D: Backend>(State(backend): State<D>, request: Request, next: Next) -> Response {

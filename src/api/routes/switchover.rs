@@ -11,14 +11,14 @@ use super::cluster::Leaving;
 use super::outdated_units;
 use super::packages::{change, choose, choose_or_displace};
 use super::plan::observations;
-use super::preflight::{Affected, Survey, affected, await_arrivals, is_on};
+use super::preflight::{Affected, Survey, affected, await_arrivals};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MoveRequest, Moving};
-use crate::engine::dependencies::priority;
-use crate::engine::forecast::{Supposition, forecast, pending};
+use crate::engine::model::state::PackageEntry;
 use crate::engine::replication::{Role, replicas};
-use crate::engine::state::PackageEntry;
+use crate::engine::scheduling::dependencies::priority;
+use crate::engine::scheduling::forecast::{Scenario, forecast, pending};
 use crate::engine::{Command, Feature, NodeId};
 use crate::package::{NodeName, PackageName};
 
@@ -123,7 +123,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     /// Asks the nodes whether they are ready, unless `force` is set.
     pub(super) async fn prepare(backend: &'a D, node: NodeId, force: bool, by: &'a By) -> Result<Self, ApiError> {
         await_arrivals(backend).await;
-        let affected = backend.read(|state| affected(state, |entry| is_on(entry, node)));
+        let affected = backend.read(|state| affected(state, |entry| entry.is_owned_by(node)));
         let survey =
             if force { Survey::default() } else { Survey::take(backend, &affected, None, |_, _| true, by).await? };
         let warnings = copy_warnings(backend, &affected, None);
@@ -142,7 +142,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
     fn refuse_unready_targets(&self, command: &Command) -> Result<(), ApiError> {
         let local = self.backend.local();
         let wall = self.backend.wall();
-        let supposed = Supposition::Said(command.clone());
+        let supposed = Scenario::Said(command.clone());
         self.backend.read(|state| {
             for one in forecast(state, &observations(state, &local, wall), &supposed, &self.by.0)?.packages {
                 let Some(to) = one.to else { continue };
@@ -182,9 +182,9 @@ impl<'a, D: Backend> Evacuation<'a, D> {
         let mut refused = String::new();
         for _ in 0..CHOICES_MAX {
             let choice = self.backend.read(|state| {
-                let entry = state.packages.get(package).filter(|entry| is_on(entry, self.node))?;
+                let entry = state.packages.get(package).filter(|entry| entry.is_owned_by(self.node))?;
                 let state = self.survey.applied_to(state);
-                let is_base = entry.definition.wishes.with.is_empty();
+                let is_base = entry.definition.constraints.with.is_empty();
                 is_base.then(|| choose(&state, package, None, &barred, &self.by.0, self.force))
             });
             let choice = match choice {

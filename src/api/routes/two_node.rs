@@ -10,9 +10,9 @@ use crate::api::failure::ApiError;
 use crate::api::types::Changed;
 use crate::api::types::two_node::{GatewayTest, PeerStatus, TwoNodeRequest, TwoNodeStatus};
 use crate::engine::apply::check_two_node;
-use crate::engine::fence::FenceAction;
-use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceAsk, FenceSaid, FenceVerb};
-use crate::engine::two_node::{FENCE_DELAY_DEFAULT, FencingChoices, TwoNode};
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome, FenceAsk, FenceVerb};
+use crate::engine::membership::two_node::{FENCE_DELAY_DEFAULT, FencingChoices, TwoNode};
 use crate::engine::{Command, Feature, NodeId, Rejected, Reply};
 use crate::package::Millis;
 
@@ -22,8 +22,7 @@ pub(super) async fn show<D: Backend>(State(backend): State<D>) -> Json<TwoNodeSt
     let votes = voting_peer(&backend).is_some();
     Json(backend.read(|state| {
         let peer = state.peer_of(local.node).and_then(|peer| {
-            let owned =
-                state.packages.iter().filter(|(_, it)| it.owner.as_ref().is_some_and(|owner| owner.node == peer));
+            let owned = state.packages.iter().filter(|(_, it)| it.is_owned_by(peer));
             Some(PeerStatus {
                 name: state.nodes.get(&peer)?.name.clone(),
                 votes,
@@ -129,7 +128,7 @@ async fn test_devices<D: Backend>(backend: &D) -> Result<(), Rejected> {
     let members: Vec<NodeId> = backend.read(|state| state.nodes.keys().copied().collect());
     for (&from, &node) in members.iter().zip(members.iter().rev()) {
         let result = match backend.fence_ask(from, FenceAsk::Run { node, verb: FenceVerb::Status }).await {
-            FenceSaid::Ran { code: CODE_OFF, .. } => Err("the device reports that the node is off".to_owned()),
+            CommandOutcome::Ran { code: CODE_OFF, .. } => Err("the device reports that the node is off".to_owned()),
             status => status.expect(FenceVerb::Status.word(), CODE_ON),
         };
         let [from, node] = [from, node].map(|id| backend.read(|state| state.name_of(id)));

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::Token;
-use crate::engine::backup::Settings;
+use crate::engine::apply::backup::Settings;
 
 /// The largest encoded [`Settings`], in a request or a backup file.
 pub(crate) const SETTINGS_MAX_BYTES: usize = 64 << 20;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Changed;
 use crate::engine::WallMillis;
-use crate::engine::operator::{ClientName, Role};
+use crate::engine::access::operator::{ClientName, Role};
 use crate::package::{NodeName, PackageName};
 
 /// What remains on the disk of a node after its removal.

@@ -1,12 +1,13 @@
-//! Findings about the cluster's health. The agent derives them (`api::routes::health`), and every view renders them.
+//! Findings about the cluster's health. The agent derives them (`api::health`), and every view renders them.
 
 use serde::{Deserialize, Serialize};
 
 use super::ClusterStatus;
-use crate::engine::notice::Severity;
-use crate::engine::serving::Service;
-use crate::engine::state::Desired;
-use crate::engine::view::{PackageView, StateWord};
+pub(crate) use super::finding_kind::{FindingKind, Grouping};
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::serving::Service;
+use crate::engine::reporting::view::{PackageView, StateWord};
 use crate::package::{NodeName, PackageName};
 
 /// A condition that an operator should know about.
@@ -36,111 +37,6 @@ pub(crate) struct Subject {
     /// Only `doctor` examines files.
     #[serde(skip)]
     pub file: Option<String>,
-}
-
-/// docs/reference/findings.md describes each of the agent's kinds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum FindingKind {
-    // The results of `doctor`'s probes, which are not published under these names.
-    Disk,
-    FenceDelay,
-    FenceTest,
-    FileDrift,
-    Gateway,
-    Guarantee,
-    Host,
-    Incomplete,
-    NoAgent,
-    NoCluster,
-    NotChecked,
-    Placement,
-    Prerequisite,
-    Profile,
-    Provider,
-    ReplicaRisk,
-    SettingDrift,
-    SingleNetwork,
-    Stranded,
-    Unmovable,
-    Unreachable,
-    Untried,
-    Unvalidated,
-    Version,
-
-    // The agent's findings.
-    AddressConflict,
-    Agent,
-    Certificate,
-    CheckFailed,
-    CheckOverdue,
-    ClusterChange,
-    Containment,
-    Degraded,
-    Disabled,
-    Drained,
-    FailedStandby,
-    FailoverOff,
-    FenceUnready,
-    Hook,
-    InvalidConfiguration,
-    Keeper,
-    Link,
-    Maintenance,
-    ManualFailover,
-    ManualTakeover,
-    Network,
-    NoLeader,
-    NoNotifyTarget,
-    NoStandby,
-    NoTolerance,
-    NodeDown,
-    NotificationLost,
-    Package,
-    Pair,
-    Restarted,
-    SplitBrain,
-    Stale,
-    Standalone,
-    StopOwed,
-    TlsRefused,
-    Unavailable,
-    Unready,
-    VotersDown,
-    Watchdog,
-    /// A kind that a later release has added.
-    #[serde(other)]
-    Other,
-}
-
-impl FindingKind {
-    fn severity(self) -> Severity {
-        match self {
-            Self::AddressConflict | Self::SplitBrain | Self::Stale | Self::Unavailable => Severity::Critical,
-            // A manual takeover is the operator's choice, and would hide every other warning.
-            Self::Disabled | Self::ManualTakeover | Self::NodeDown | Self::FailedStandby | Self::Restarted => {
-                Severity::Info
-            }
-            _ => Severity::Warning,
-        }
-    }
-
-    /// Whether every finding of this kind is a problem for `doctor`.
-    pub(crate) fn is_problem(self) -> bool {
-        matches!(
-            self,
-            Self::AddressConflict
-                | Self::FailoverOff
-                | Self::InvalidConfiguration
-                | Self::Maintenance
-                | Self::ManualFailover
-                | Self::NoTolerance
-                | Self::Pair
-                | Self::SplitBrain
-                | Self::Stale
-                | Self::StopOwed
-        )
-    }
 }
 
 impl Finding {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ClusterStatus;
 use super::health::{Finding, FindingKind, has_kind};
-use crate::engine::maintenance::Scope;
-use crate::engine::notice::Severity;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::view::{PackageView, StateWord};
+use crate::engine::scheduling::maintenance::Scope;
 use crate::engine::{Token, WallMillis};
 use crate::package::{NodeName, PackageName};
 
@@ -40,8 +40,9 @@ pub struct Headline {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// Healthy: all packages that should run are available, and no action is needed.
-    Well,
+    /// All packages that should run are available, and no action is needed.
+    #[serde(rename = "well")]
+    Healthy,
     /// Degraded: the packages are available, but there are warnings or the cluster cannot tolerate a failure.
     Weakened,
     /// A package that should run is unavailable, a finding is critical, or this node has no current cluster state.
@@ -166,8 +167,8 @@ impl Headline {
         let warnings = findings.iter().filter(|it| it.severity == Severity::Warning && it.kind != FindingKind::Package);
         match (warnings.count(), cluster.survives) {
             (0, 0) => say(Health::Weakened, format!("{served}; the cluster cannot tolerate a node failure")),
-            (0, 1) => say(Health::Well, format!("{served}; the cluster tolerates one node failure{but}")),
-            (0, nodes) => say(Health::Well, format!("{served}; the cluster tolerates {nodes} node failures{but}")),
+            (0, 1) => say(Health::Healthy, format!("{served}; the cluster tolerates one node failure{but}")),
+            (0, nodes) => say(Health::Healthy, format!("{served}; the cluster tolerates {nodes} node failures{but}")),
             (1, _) => say(Health::Weakened, format!("{served}; 1 warning")),
             (things, _) => say(Health::Weakened, format!("{served}; {things} warnings")),
         }
@@ -231,7 +232,7 @@ mod tests {
         for stale in [false, true] {
             let findings = [Finding::new(FindingKind::FailoverOff, "failover is off: ...")];
             let headline = Headline::of(Some(&cluster(1, &["failover is off: ..."])), &[], stale, &findings);
-            assert!(headline.sentence.starts_with("Failover is off. ") && headline.health != Health::Well);
+            assert!(headline.sentence.starts_with("Failover is off. ") && headline.health != Health::Healthy);
         }
     }
 
@@ -257,12 +258,12 @@ mod tests {
             ),
             (
                 said(Some(&well), from_ref(&up), false),
-                Health::Well,
+                Health::Healthy,
                 "The only package is running; the cluster tolerates one node failure",
             ),
             (said(Some(&cluster(0, &[])), from_ref(&up), false), Health::Weakened, "cannot tolerate a node failure"),
             (said(Some(&cluster(1, &["x"])), &[up], false), Health::Weakened, "running; 1 warning"),
-            (said(Some(&well), &[], false), Health::Well, "No packages are defined yet"),
+            (said(Some(&well), &[], false), Health::Healthy, "No packages are defined yet"),
         ] {
             assert!(answer.0 == health && answer.1.contains(words), "{answer:?} for '{words}'");
         }

@@ -20,11 +20,11 @@ use crate::cli::confirm::Typed;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, cell};
 use crate::config::FILE_LIMIT;
-use crate::engine::fence::call::{CODE_OFF, CODE_ON, FenceSaid};
-use crate::engine::fence::levels::{DeviceView, attempt_limit, unusable};
-use crate::engine::fence::metadata::{leaves_node_running, not_a_power_switch};
-use crate::engine::fence::secret::{MASK, secrets_of};
-use crate::engine::fence::{FenceAction, FenceDevice, Fencing, LeveledDevice};
+use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome};
+use crate::engine::membership::fence::levels::{DeviceView, attempt_limit, unusable};
+use crate::engine::membership::fence::metadata::{leaves_node_running, not_a_power_switch};
+use crate::engine::membership::fence::secret::{MASK, secrets_of};
+use crate::engine::membership::fence::{FenceAction, FenceDevice, Fencing, LeveledDevice};
 use crate::engine::{LogIndex, Reply};
 use crate::package::{Millis, NodeName};
 
@@ -111,7 +111,7 @@ pub struct FenceSetArgs {
     #[arg(long, value_enum, default_value_t = FenceActionArg::Off)]
     pub action: FenceActionArg,
     /// Timeout for each call of the fence agent, 1s to 600s; at most 20s for `fence test` and 90s for `fence on`
-    #[arg(long, value_name = "TIME", default_value_t = crate::engine::fence::TIMEOUT_DEFAULT)]
+    #[arg(long, value_name = "TIME", default_value_t = crate::engine::membership::fence::TIMEOUT_DEFAULT)]
     pub timeout: Millis,
     /// Delay before the fencing action
     #[arg(long, value_name = "TIME", default_value_t = Millis(0))]
@@ -418,7 +418,7 @@ async fn test(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed>
 
 fn warn_of_outlets(out: &Out, node: &NodeName, tests: &[FenceTest], devices: &[LeveledDevice]) {
     let partly_off = tests.iter().find_map(|test| match &test.status {
-        FenceSaid::Ran { code: CODE_ON, output } if devices.len() > 1 && !output.is_empty() => Some(output),
+        CommandOutcome::Ran { code: CODE_ON, output } if devices.len() > 1 && !output.is_empty() => Some(output),
         _ => None,
     });
     if let Some(outlets) = partly_off {
@@ -454,14 +454,14 @@ fn verdict(node: &NodeName, tests: &[FenceTest], needs_status: bool) -> Result<O
     }
 }
 
-fn monitored(said: &FenceSaid) -> String {
+fn monitored(said: &CommandOutcome) -> String {
     said.expect("monitor", 0).err().unwrap_or_else(|| "ok".to_owned())
 }
 
-fn power(said: &FenceSaid) -> String {
+fn power(said: &CommandOutcome) -> String {
     match said {
-        FenceSaid::Ran { code: CODE_ON, .. } => "on".to_owned(),
-        FenceSaid::Ran { code: CODE_OFF, .. } => "off".to_owned(),
+        CommandOutcome::Ran { code: CODE_ON, .. } => "on".to_owned(),
+        CommandOutcome::Ran { code: CODE_OFF, .. } => "off".to_owned(),
         other => other.expect("status", CODE_ON).err().unwrap_or_default(),
     }
 }
@@ -562,7 +562,7 @@ async fn wait_for_fencing(
 }
 
 async fn on(client: &Client, out: &Out, node: &NodeName) -> Result<(), Failed> {
-    let said: FenceSaid = client.call(Route::PowerOn.of(node), &empty_body()).await?;
+    let said: CommandOutcome = client.call(Route::PowerOn.of(node), &empty_body()).await?;
     said.expect("on", 0).map_err(|why| Failed::outcome(format!("cannot power on {node}: {why}")).with_found(&said))?;
     out.value(&said);
     out.say(&format!("{node} is powered on"));
@@ -604,7 +604,7 @@ mod tests {
     /// The verdict on n1, from the exit codes of `monitor` and `status` on each member.
     fn judged(results: &[(&str, i32, i32)], needs_status: bool) -> Result<Option<String>, String> {
         let name = |name| NodeName::new(name).unwrap();
-        let ran = |code| FenceSaid::Ran { code, output: String::new() };
+        let ran = |code| CommandOutcome::Ran { code, output: String::new() };
         let test = |&(from, monitor, status)| FenceTest {
             from: name(from),
             monitor: ran(monitor),
@@ -635,7 +635,7 @@ mod tests {
     fn a_table_cell_shows_the_last_line_of_fence_agent_output() {
         let output =
             "fence_ipmilan:7: DeprecationWarning: pipes\n  import pipes\nERROR: Unable to connect\n\n".to_owned();
-        let said = monitored(&FenceSaid::Ran { code: 1, output });
+        let said = monitored(&CommandOutcome::Ran { code: 1, output });
         assert_eq!(cell(last_line(&said)), "ERROR: Unable to connect›");
         assert_eq!(last_line("ready"), "ready");
     }

@@ -22,8 +22,8 @@ use crate::cli::follow::report;
 use crate::cli::forced::ForcedStops;
 use crate::cli::grammar::NodeCommand;
 use crate::cli::print::Out;
-use crate::engine::outcome::node::undrained;
-use crate::engine::outcome::switchover::evacuated;
+use crate::engine::reporting::outcome::node::undrained;
+use crate::engine::reporting::outcome::switchover::evacuated;
 use crate::package::constraints::{CAPACITY_RULE, is_capacity};
 use crate::package::{Millis, NodeName};
 

@@ -13,7 +13,7 @@ use crate::cli::client::Client;
 use crate::cli::everyday::status::{outside, warnings};
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
-use crate::engine::maintenance::{Directive, Scope};
+use crate::engine::scheduling::maintenance::{Directive, Scope};
 use crate::package::NodeName;
 
 #[derive(Serialize)]

@@ -16,7 +16,7 @@ use crate::cli::exit::Failed;
 use crate::cli::new_file;
 use crate::cli::print::{Out, when};
 use crate::engine::Reply;
-use crate::engine::operator::{ClientName, Role};
+use crate::engine::access::operator::{ClientName, Role};
 use crate::net::identity::{Credentials, PrivateKey};
 use crate::package::PackageName;
 

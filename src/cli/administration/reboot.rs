@@ -6,7 +6,7 @@ use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::reporting::view::{PackageView, StateWord};
 use crate::package::NodeName;
 
 /// Checks a node before it is drained.

@@ -17,12 +17,12 @@ use crate::cli::follow::{follow, report};
 use crate::cli::grammar::ReplicaCommand;
 use crate::cli::print::Out;
 use crate::engine::LogIndex;
-use crate::engine::outcome::Outcome;
-use crate::engine::outcome::start::started;
+use crate::engine::model::state::Desired;
 use crate::engine::replication::{FileComparison, ReplicaView};
-use crate::engine::state::Desired;
-use crate::engine::view::{NodeView, PackageView};
-use crate::package::{Finding, NodeName, Package, PackageName};
+use crate::engine::reporting::outcome::Outcome;
+use crate::engine::reporting::outcome::start::started;
+use crate::engine::reporting::view::{NodeView, PackageView};
+use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// A rebuild has failed if its problem lasts this long. Stopping the distribution's server takes a moment, for example.
 const PROBLEM_GRACE: Duration = Duration::from_secs(30);
@@ -185,7 +185,7 @@ pub(in crate::cli) async fn start_blocker(
 ) -> Result<Option<String>, Failed> {
     let nodes: Vec<Examined> = client.call(Route::CheckPackage.of(package), &json!({})).await?;
     let mut findings = nodes.iter().filter(|examined| examined.node == *node).flat_map(|examined| &examined.findings);
-    Ok(findings.find(|finding| finding.prevents_start).map(Finding::with_remedy))
+    Ok(findings.find(|finding| finding.prevents_start).map(NodeProblem::with_remedy))
 }
 
 fn of_package(mut copies: Vec<ReplicaView>, package: Option<&PackageName>) -> Vec<ReplicaView> {

@@ -155,7 +155,7 @@ fn list(out: &Out, what: &str, names: &[impl Display]) {
 mod tests {
     use super::*;
     use crate::engine::WallMillis;
-    use crate::engine::operator::{ClientName, Grant, Operator};
+    use crate::engine::access::operator::{ClientName, Grant, Operator};
 
     #[test]
     fn the_prompt_names_the_users_who_would_lose_access() {

@@ -16,7 +16,7 @@ use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::ClusterId;
-use crate::engine::standalone::Standalone;
+use crate::engine::membership::standalone::Standalone;
 use crate::package::NodeName;
 
 /// How long the agent may take to stop its keeper and restart as the new cluster.
@@ -276,7 +276,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::engine::standalone::{Confirmation, Former};
+    use crate::engine::membership::standalone::{Confirmation, Former};
     use crate::engine::{LogIndex, NodeId, WallMillis};
 
     fn name(of: &str) -> NodeName {

@@ -6,7 +6,7 @@ use crate::api::types::credentials::TokenView;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
-use crate::engine::credentials::TOKEN_ID_CHARS;
+use crate::engine::access::credentials::TOKEN_ID_CHARS;
 use crate::net::token::JoinToken;
 use crate::package::pasted;
 

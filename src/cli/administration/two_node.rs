@@ -14,9 +14,9 @@ use crate::cli::follow::follow;
 use crate::cli::grammar::GlobalOptions;
 use crate::cli::print::Out;
 use crate::cli::{changed, effects};
-use crate::engine::maintenance::Scope;
-use crate::engine::outcome::switchover::taken_over;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::outcome::switchover::taken_over;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::maintenance::Scope;
 use crate::engine::{LogIndex, Reply};
 use crate::package::{Millis, NodeName};
 

@@ -14,7 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::package::parse::{located, parse_sound_part, take_advice};
-use crate::package::{Advice, Finding, NodeName, Package, PackageName, Problems, to_toml};
+use crate::package::{Advice, NodeName, NodeProblem, Package, PackageName, Problems, to_toml};
 
 /// What `pkgctl check` acts on.
 #[derive(Clone, Debug)]
@@ -71,17 +71,18 @@ pub async fn check(client: &Client, out: &Out, verb: &CheckArgs) -> Result<(), F
 }
 
 /// A node's findings other than warnings.
-pub(super) fn defects(node: &Examined) -> impl Iterator<Item = &Finding> {
+pub(super) fn defects(node: &Examined) -> impl Iterator<Item = &NodeProblem> {
     node.findings.iter().filter(|finding| !finding.is_warning())
 }
 
 /// One line for each warning, with the nodes that report it.
 pub(super) fn warnings(nodes: &[Examined]) -> Vec<String> {
-    let all: BTreeSet<&Finding> = nodes.iter().flat_map(|node| &node.findings).filter(|one| one.is_warning()).collect();
-    let line = |warning: &Finding| {
+    let all: BTreeSet<&NodeProblem> =
+        nodes.iter().flat_map(|node| &node.findings).filter(|one| one.is_warning()).collect();
+    let line = |warning: &NodeProblem| {
         let on: Vec<&str> =
             nodes.iter().filter(|node| node.findings.contains(warning)).map(|node| node.node.as_str()).collect();
-        let Finding { resource, key, what, remedy, .. } = warning;
+        let NodeProblem { resource, key, what, remedy, .. } = warning;
         format!("{what} ('{key}' of resource '{resource}', on {}); {remedy}", on.join(", "))
     };
     all.into_iter().map(line).collect()
@@ -218,7 +219,7 @@ struct LocatedFindings {
 }
 
 fn locate_findings(shown: &str, text: &str, nodes: &[Examined]) -> LocatedFindings {
-    let mut by_finding: BTreeMap<&Finding, Vec<&str>> = BTreeMap::new();
+    let mut by_finding: BTreeMap<&NodeProblem, Vec<&str>> = BTreeMap::new();
     for node in nodes {
         for finding in defects(node) {
             by_finding.entry(finding).or_default().push(node.node.as_str());
@@ -260,7 +261,7 @@ mod tests {
     fn a_finding_is_reported_once_with_its_line_and_all_affected_nodes() {
         let text = "name = \"p\"\nnodes = [\"n1\", \"n2\"]\n[[resource]]\nkind = \"ip\"\naddress = \"10.0.0.7/24\"\ndevice = \"eth7\"\n";
         let definition = parse("p.toml", text).unwrap();
-        let lacks = Finding {
+        let lacks = NodeProblem {
             resource: definition.resources[0].name.clone(),
             key: "device".to_owned(),
             what: "there is no interface eth7".to_owned(),
@@ -290,7 +291,7 @@ mod tests {
             node: node.parse().unwrap(),
             unasked: None,
             stranger: false,
-            findings: vec![Finding::warning("db".parse().unwrap(), "command", "risk", "remedy")],
+            findings: vec![NodeProblem::warning("db".parse().unwrap(), "command", "risk", "remedy")],
             advice: Vec::new(),
         });
         assert_eq!(warnings(&nodes), ["warning: risk ('command' of resource 'db', on n1, n2); remedy"]);

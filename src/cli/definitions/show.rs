@@ -15,7 +15,7 @@ use crate::cli::exit::Failed;
 use crate::cli::print::{Out, word};
 use crate::display_control::is_display_control;
 use crate::engine::LogIndex;
-use crate::engine::operator::Role;
+use crate::engine::access::operator::Role;
 use crate::package::{NodeName, Package, PackageName, to_toml};
 
 /// `pkgctl show`.

@@ -15,10 +15,10 @@ use crate::cli::client::Client;
 use crate::cli::confirm::{ask_to_continue, can_ask};
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, count};
-use crate::engine::maintenance::Scope;
-use crate::engine::operator::{Grant, Role};
-use crate::engine::state::Desired;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::access::operator::{Grant, Role};
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::view::{PackageView, StateWord};
+use crate::engine::scheduling::maintenance::Scope;
 use crate::package::{NodeName, PackageName};
 
 pub(in crate::cli) async fn halt_all(client: &Client, out: &Out, verb: &HaltCommand) -> Result<(), Failed> {

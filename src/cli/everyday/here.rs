@@ -8,7 +8,7 @@ use crate::api::types::{Owner, Status};
 use crate::cli::exit::Failed;
 use crate::cli::grammar::GlobalOptions;
 use crate::cli::print::Out;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::reporting::view::{PackageView, StateWord};
 use crate::package::PackageName;
 
 /// Whether the package runs here. The strings are the reasons.
@@ -84,7 +84,7 @@ fn with_leader(status: &Status, view: &PackageView, owner: &Owner) -> Presence {
     if owner.session != status.local.lease.session {
         return Presence::NotHere("it was started under an earlier lease of this node".to_owned());
     }
-    if view.unreached {
+    if view.cannot_serve {
         return Presence::NotHere(view.reason.clone());
     }
     Presence::Here
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
     use crate::api::local::Local;
-    use crate::engine::state::Desired;
+    use crate::engine::model::state::Desired;
     use crate::engine::{LogIndex, SessionId, Token};
     use crate::keeper_protocol::LeaseView;
     use crate::package::{Millis, NodeName};
@@ -126,7 +126,7 @@ mod tests {
             token: Some(Token(7)),
             since: None,
             reason: String::new(),
-            unreached: false,
+            cannot_serve: false,
             still_serving: false,
             resources: Vec::new(),
             nodes: Vec::new(),
@@ -145,7 +145,7 @@ mod tests {
             presence(|_, view, _| view.state = StateWord::Starting),
             presence(|_, view, _| view.state = StateWord::Stopping),
             presence(|_, view, _| view.state = StateWord::Moving),
-            presence(|_, view, _| view.unreached = true),
+            presence(|_, view, _| view.cannot_serve = true),
             presence(|_, _, owner| owner.node = NodeName::new("n2").ok()),
             presence(|_, _, owner| owner.token = Token(8)),
             presence(|_, _, owner| owner.session = Some(SessionId(2))),

@@ -17,8 +17,8 @@ use crate::cli::exit::Failed;
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::{Out, when};
 use crate::engine::LogIndex;
-use crate::engine::maintenance::Scope;
-use crate::engine::outcome::node::{maintenance_ended, still_covered};
+use crate::engine::reporting::outcome::node::{maintenance_ended, still_covered};
+use crate::engine::scheduling::maintenance::Scope;
 use crate::package::{Millis, NodeName, PackageName};
 
 pub const EXAMPLES: &str = "\

@@ -10,7 +10,7 @@ use crate::api::types::operations::{ReloadRequest, Reloaded, reload_limit};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::view::PackageView;
 use crate::package::parse::signal;
 use crate::package::{PackageName, ResourceName};
 

@@ -17,9 +17,9 @@ use crate::cli::follow::{failure, follow, wait_limit};
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
 use crate::engine::LogIndex;
-use crate::engine::outcome::rollout::RolloutStatus;
-use crate::engine::outcome::start::running;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::outcome::rollout::RolloutStatus;
+use crate::engine::reporting::outcome::start::running;
+use crate::engine::reporting::view::PackageView;
 use crate::package::{Check, Package, PackageName, Resource};
 
 /// `pkgctl restart`.

@@ -9,7 +9,7 @@ use crate::cli::exit::Failed;
 use crate::cli::follow::follow;
 use crate::cli::print::Out;
 use crate::engine::Reply;
-use crate::engine::outcome::start::started;
+use crate::engine::reporting::outcome::start::started;
 use crate::package::{NodeName, PackageName};
 
 /// `pkgctl run`.

@@ -16,7 +16,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::follow::follow;
 use crate::cli::print::Out;
-use crate::engine::outcome::start::{started, started_without_dependency};
+use crate::engine::reporting::outcome::start::{started, started_without_dependency};
 use crate::package::PackageName;
 
 /// Each package's JSON result, or its failure.
@@ -116,7 +116,7 @@ async fn bases(client: &Client, package: &PackageName) -> Result<Vec<PackageName
     let mut pending = vec![package.clone()];
     while let Some(name) = pending.pop() {
         let detail: PackageDetail = client.get(Route::Package.of(&name)).await?;
-        for base in detail.definition.wishes.bases() {
+        for base in detail.definition.constraints.bases() {
             if !found.contains(base) {
                 found.push(base.clone());
                 pending.push(base.clone());

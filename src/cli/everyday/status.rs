@@ -12,9 +12,9 @@ use crate::api::types::{ClusterStatus, PackageDetail, Status};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when, word};
-use crate::engine::notice::Severity;
-use crate::engine::state::ResourceState;
-use crate::engine::view::{PackageView, ResourceView};
+use crate::engine::model::state::ResourceState;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::view::{PackageView, ResourceView};
 use crate::package::{ClusterName, On, PackageName};
 
 /// How many of a package's latest events `status P` shows.

@@ -10,9 +10,9 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
-use crate::engine::command::StopScope;
-use crate::engine::outcome::stop::stopped;
-use crate::engine::view::PackageView;
+use crate::engine::model::command::StopScope;
+use crate::engine::reporting::outcome::stop::stopped;
+use crate::engine::reporting::view::PackageView;
 use crate::package::{NodeName, On, PackageName};
 
 /// `pkgctl stop`.

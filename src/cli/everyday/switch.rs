@@ -10,8 +10,8 @@ use crate::cli::effects::{self, Warned};
 use crate::cli::exit::Failed;
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::Out;
-use crate::engine::outcome::switchover;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::outcome::switchover;
+use crate::engine::reporting::view::PackageView;
 use crate::package::kind::ReplicationMode;
 use crate::package::{NodeName, PackageName};
 

@@ -12,9 +12,9 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, when};
 use crate::engine::WallMillis;
-use crate::engine::event::{Event, Gap, Writes};
-use crate::engine::incident::{Incident, IncidentKind, IncidentPhase, PhaseKind};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::event::{Event, Gap, Writes};
+use crate::engine::reporting::incident::{Incident, IncidentKind, IncidentPhase, PhaseKind};
+use crate::engine::reporting::view::PackageView;
 use crate::package::{Millis, NodeName, PackageName, Resource};
 
 /// The maximum number of failure causes printed below the bars.

@@ -12,7 +12,7 @@ use crate::cli::definitions::init::load;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::forecast::{Forecast, PackageForecast};
+use crate::engine::scheduling::forecast::{Forecast, PackageForecast};
 use crate::package::{NodeName, PackageName};
 
 pub const EXAMPLES: &str = "\

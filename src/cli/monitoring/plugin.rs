@@ -14,8 +14,8 @@ use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::notice::Severity;
-use crate::engine::view::StateWord;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::view::StateWord;
 use crate::package::PackageName;
 
 /// Monitoring systems wait 10 s for a plugin by default. An agent without a leader needs 3 s.

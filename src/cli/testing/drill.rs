@@ -22,10 +22,10 @@ use crate::cli::everyday::switch;
 use crate::cli::exit::Failed;
 use crate::cli::new_file;
 use crate::cli::print::{Out, when};
-use crate::engine::forecast::{Forecast, PackageForecast};
-use crate::engine::incident::{Incident, IncidentKind};
 use crate::engine::replication::{ReplicaView, Role};
-use crate::engine::view::StateWord;
+use crate::engine::reporting::incident::{Incident, IncidentKind};
+use crate::engine::reporting::view::StateWord;
+use crate::engine::scheduling::forecast::{Forecast, PackageForecast};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// `pkgctl drill`.

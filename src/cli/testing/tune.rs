@@ -12,8 +12,8 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::Profile;
-use crate::engine::state::Watchdog;
-use crate::engine::tuning::{ProfileAdvice, advise_at};
+use crate::engine::membership::tuning::{ProfileAdvice, advise_at};
+use crate::engine::model::state::Watchdog;
 
 /// `pkgctl tune`.
 #[derive(Clone, Debug, Parser)]

@@ -1,7 +1,7 @@
 //! Samples the connections of floating addresses, shares them with the standbys, and sends tickles after a takeover.
 //!
 //! This task only reads the state, and neither the keeper nor the agent's event loop waits for it. It therefore cannot
-//! block a renewal or a takeover. `engine::connections` makes the decisions.
+//! block a renewal or a takeover. `engine::network::connections` makes the decisions.
 
 mod sharing;
 mod tickles;
@@ -21,8 +21,8 @@ use super::warnings::Topic;
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
-use crate::engine::connections::{CONNECTIONS_MAX, List, Owned, Round, Sample, Tracker};
-use crate::engine::state::Ownership;
+use crate::engine::model::state::Ownership;
+use crate::engine::network::connections::{CONNECTIONS_MAX, List, Owned, Round, Sample, Tracker};
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
 use crate::host::netlink::sock_diag::each_connection;
 use crate::net::peers::TlsPeers;

@@ -14,7 +14,7 @@ use super::{HostPlatform, Topic, leased_session, serving_token};
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
 use crate::api::backend::Backend;
-use crate::engine::connections::Round;
+use crate::engine::network::connections::Round;
 use crate::host::tickle;
 
 /// The pause after each [`tickle::BATCH`] packets, which limits the rate to 64,000 packets per second.

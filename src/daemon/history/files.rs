@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::engine::event::Event;
-use crate::engine::recent::HistoryEnd;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::recent::HistoryEnd;
 use crate::host::clock::wall_now;
 use crate::host::own_files;
 

@@ -16,9 +16,9 @@ use super::warnings::{Topic, Warnings};
 use crate::api::figures::Figures;
 use crate::blocking;
 use crate::engine::LogIndex;
-use crate::engine::event::Event;
-use crate::engine::incident::Incidents;
-use crate::engine::recent::HistoryEnd;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::incident::Incidents;
+use crate::engine::reporting::recent::HistoryEnd;
 use crate::raft::{Changes, Consensus, Peers};
 
 /// Relative to the state directory.

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::files;
 use crate::blocking;
-use crate::engine::event::Event;
-use crate::engine::scan::{EventStream, Packages, Scan, Unreadable};
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::scan::{EventStream, Packages, Scan, Unreadable};
 
 /// A batch ends once it has this many bytes of selected lines, or at the end of a file.
 const BATCH_BYTES: usize = 128 << 10;
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
     use crate::daemon::history::Retention;
     use crate::engine::LogIndex;
-    use crate::engine::recent::HistoryEnd;
+    use crate::engine::reporting::recent::HistoryEnd;
 
     const KEEP: Retention = Retention { age: Duration::from_secs(3600), bytes: 5 << 20 };
 

@@ -5,11 +5,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::formats::{native_json, payload};
 use crate::config::notify::{Channel, Format, Webhook};
-use crate::engine::backoff::Backoff;
-use crate::engine::notice::{Alert, Notice};
-use crate::engine::output::{plain_text, quoted};
+use crate::engine::base::backoff::Backoff;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::reporting::notice::{Alert, Notice};
+use crate::engine::reporting::output::{plain_text, quoted};
 use crate::host::clock::wall_now;
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::host::command::{self, Keep};
 use crate::host::secrets;
 use crate::net::http::webhook::{self, Undelivered};
 use crate::package::secret::Secret;

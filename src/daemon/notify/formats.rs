@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use crate::config::notify::Format;
-use crate::engine::notice::{Alert, Notice, Severity};
+use crate::engine::reporting::notice::{Alert, Notice, Severity};
 use crate::net::http::webhook::Payload;
 
 // The services' limits, applied to bytes, which is never more lenient than characters.

@@ -7,9 +7,9 @@ use crate::agent::Agent;
 use crate::api::backend::Backend;
 use crate::api::local::LiveState;
 use crate::daemon::platform::HostPlatform;
+use crate::engine::model::state::{Desired, PackageEntry};
 use crate::engine::replication::Group;
-use crate::engine::state::{Desired, PackageEntry};
-use crate::engine::view::package_view;
+use crate::engine::reporting::view::package_view;
 use crate::engine::{NodeId, State};
 use crate::package::PackageName;
 

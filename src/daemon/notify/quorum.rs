@@ -16,11 +16,11 @@ use crate::api::backend::Backend;
 use crate::blocking;
 use crate::config::notify::Target;
 use crate::daemon::platform::HostPlatform;
-use crate::engine::event::EventKind;
-use crate::engine::notice::{Alert, Notice, Severity, own_report};
-use crate::engine::outage::reboot::SETTLES_WITHIN;
-use crate::engine::state::Desired;
-use crate::engine::tolerance::Tolerance;
+use crate::engine::membership::tolerance::Tolerance;
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::reporting::notice::{Alert, Notice, Severity, own_report};
+use crate::engine::reporting::outage::reboot::SETTLES_WITHIN;
 use crate::engine::{LogIndex, NodeId, State, WallMillis};
 use crate::package::{Millis, PackageName};
 
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn only_a_node_that_has_announced_a_shutdown_may_lack_quorum_for_a_minute() {
         let mut log = Log::three();
-        log.say(Command::SayEnding { session: log.sessions[0], ends: true, stops: true });
+        log.say(Command::ReportShutdown { session: log.sessions[0], ends: true, stops: true });
         assert_eq!([0, 1].map(|at| lost_after(&log.state, log.nodes[at]).as_secs()), [60, 10]);
     }
 }

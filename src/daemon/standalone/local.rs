@@ -20,10 +20,11 @@ use crate::api::routes::LocalBackend;
 use crate::api::types::raft::{
     LeavePlan, LeaveRequest, Left, OtherMember, StandaloneBegun, StandalonePlan, StandaloneRequest,
 };
+use crate::engine::base::codec;
 use crate::engine::kv::Range;
 use crate::engine::lease::majority;
-use crate::engine::standalone::{Alone, NotAlone, go_standalone, may_go_standalone};
-use crate::engine::{LogIndex, NodeId, State, codec};
+use crate::engine::membership::standalone::{Alone, NotAlone, go_standalone, may_go_standalone};
+use crate::engine::{LogIndex, NodeId, State};
 use crate::net::identity::Authority;
 use crate::net::peers::TlsPeers;
 use crate::net::random;
@@ -197,14 +198,14 @@ fn consequences(others: &[OtherMember]) -> Vec<String> {
 
 fn other(state: &State, id: NodeId, responsive: &[NodeId]) -> Option<OtherMember> {
     let node = state.nodes.get(&id)?;
-    let owned = state.packages.iter().filter(|(_, entry)| entry.owner.as_ref().is_some_and(|owner| owner.node == id));
+    let owned = state.packages.iter().filter(|(_, entry)| entry.is_owned_by(id));
     Some(OtherMember {
         id,
         name: node.name.clone(),
         address: node.address,
         voter: state.raft_voters.contains(&id),
         answers: responsive.contains(&id),
-        fence_device: state.fence_devices.contains_key(&id),
+        fence_device: state.has_fence_device(id),
         owned: owned.map(|(name, _)| name.clone()).collect(),
     })
 }

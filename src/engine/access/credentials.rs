@@ -18,7 +18,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::operator::{ClientName, Grant};
+use crate::engine::access::operator::{ClientName, Grant};
 use crate::engine::replication::Password;
 use crate::engine::{LogIndex, NodeId, State, WallMillis};
 use crate::package::PackageName;
@@ -151,12 +151,12 @@ pub(crate) enum Stage {
         old_certificate: String,
     },
     Retire,
-    /// Lasts until the rotation of `engine::keys` has ended.
+    /// Lasts until the rotation of `engine::access::keys` has ended.
     DatagramKey,
 }
 
 impl Stage {
-    /// The CA that members accept besides [`crate::engine::state::Cluster::ca_certificate`].
+    /// The CA that members accept besides [`crate::engine::model::state::Cluster::ca_certificate`].
     pub(crate) fn other_ca(&self) -> Option<&str> {
         match self {
             Self::Trust { new } => Some(&new.certificate),

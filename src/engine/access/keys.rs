@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::lease::majority;
-use crate::engine::state::DatagramKey;
+use crate::engine::model::state::DatagramKey;
 use crate::engine::{LogIndex, NodeId, Nonce, State};
 
 /// The progress of a key rotation.

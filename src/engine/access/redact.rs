@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use toml::Value;
 
 use crate::engine::State;
-use crate::engine::fence::secret::{MASK, is_secret, secrets_of, strike};
+use crate::engine::membership::fence::secret::{MASK, is_secret, secrets_of, strike};
 use crate::package::{Package, PackageName};
 
 /// Shorter values, such as `1` or `on`, occur everywhere. They are removed only if their name marks them as secret.
@@ -37,8 +37,7 @@ impl Redactor {
     pub(crate) fn new(state: &State, local: &[Value]) -> Self {
         let mut redactor = Self::default();
         state.packages.values().for_each(|entry| redactor.add_package(&entry.definition));
-        let added = state.added_fence_devices.values().flatten().map(|added| &added.device);
-        for (name, value) in state.fence_devices.values().chain(added).flat_map(|device| &device.options) {
+        for (name, value) in state.all_fence_devices().flat_map(|device| &device.options) {
             redactor.secrets.extend(secrets_of(name, value));
             redactor.add_value(name, value);
         }
@@ -200,7 +199,7 @@ fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Quoted program output (`engine::output`) can be truncated or predate the current definition, so matching is not enough.
+/// Quoted program output (`engine::reporting::output`) can be truncated or predate the current definition, so matching is not enough.
 fn without_quoted(line: &str) -> String {
     let Some((before, quoted)) = line.split_once('‹') else { return line.to_owned() };
     format!("{before}‹{MASK}›{}", quoted.rsplit_once('›').map_or("", |(_, after)| after))

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use crate::engine::command::Entry;
-use crate::engine::credentials::CredentialChange;
-use crate::engine::fence::{FenceDevice, LeveledDevice};
-use crate::engine::standalone::INDEX_GAP;
+use crate::engine::access::credentials::CredentialChange;
+use crate::engine::membership::fence::{FenceDevice, LeveledDevice};
+use crate::engine::membership::standalone::INDEX_GAP;
+use crate::engine::model::command::Entry;
 use crate::engine::{ClusterId, Command, Level, LogIndex, NodeId, Profile, State, Token, WallMillis, apply};
 use crate::package::{NodeName, Package, PackageName};
 
@@ -136,7 +136,7 @@ impl Settings {
         for package in self.in_dependency_order() {
             let item = format!("package {}", package.name);
             let mut definition = package.clone();
-            definition.nodes.retain(|node| package.wishes.all_nodes || state.node_named(node).is_some());
+            definition.nodes.retain(|node| package.constraints.all_nodes || state.node_named(node).is_some());
             match state.packages.get(&package.name) {
                 None => plan.add(item, Command::DefinePackage { definition, replaces: None }),
                 Some(entry) if entry.definition == state.with_members(package) || entry.definition == definition => {}
@@ -180,7 +180,7 @@ impl Settings {
 
     /// Lists the nodes that the backup names and the cluster lacks.
     fn missing_nodes(&self, state: &State) -> Option<String> {
-        let listed = self.packages.iter().filter(|package| !package.wishes.all_nodes).flat_map(|p| &p.nodes);
+        let listed = self.packages.iter().filter(|package| !package.constraints.all_nodes).flat_map(|p| &p.nodes);
         let missing = listed.chain(self.nodes.keys()).filter(|name| state.node_named(name).is_none());
         let missing: BTreeSet<&str> = missing.map(NodeName::as_str).collect();
         (!missing.is_empty()).then(|| missing.iter().join(", "))
@@ -193,7 +193,7 @@ impl Settings {
         loop {
             let names: BTreeSet<&PackageName> = waiting.iter().map(|package| &package.name).collect();
             let (ready, rest): (Vec<&Package>, Vec<&Package>) =
-                waiting.iter().partition(|package| package.wishes.bases().all(|base| !names.contains(base)));
+                waiting.iter().partition(|package| package.constraints.bases().all(|base| !names.contains(base)));
             if ready.is_empty() {
                 return [ordered, rest].concat();
             }
@@ -206,7 +206,7 @@ impl Settings {
 impl NodeSettings {
     fn of(state: &State, node: NodeId) -> Self {
         Self {
-            fence: state.fence_devices.get(&node).cloned(),
+            fence: state.first_fence_device(node).cloned(),
             added_fences: state.added_fence_devices.get(&node).cloned().unwrap_or_default(),
             capacities: state.capacities.get(&node).cloned().unwrap_or_default(),
             drained: state.drained.get(&node).is_some_and(|drain| drain.until.is_none()),

@@ -6,9 +6,9 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use super::check_same_database;
-use crate::engine::command::Entry;
-use crate::engine::planner::Observations;
-use crate::engine::preflight::update_outage;
+use crate::engine::model::command::Entry;
+use crate::engine::scheduling::planner::Observations;
+use crate::engine::scheduling::preflight::update_outage;
 use crate::engine::{Command, LogIndex, Reply, State, WallMillis, apply};
 use crate::package::{Package, PackageName};
 
@@ -43,7 +43,7 @@ pub(crate) fn plan(mut state: State, batch: &Batch) -> BatchPlan {
     loop {
         let done = order.len();
         for (name, definition) in pending.clone() {
-            let waits = definition.wishes.bases().any(|base| pending.contains_key(base));
+            let waits = definition.constraints.bases().any(|base| pending.contains_key(base));
             if !waits && define(&mut state, definition.clone(), batch.force).is_ok() {
                 pending.remove(name);
                 order.push(name.clone());
@@ -72,8 +72,8 @@ fn problems(
     }
     for (name, definition) in pending {
         let mut alone = (*definition).clone();
-        alone.wishes.after.retain(|base| !pending.contains_key(base));
-        alone.wishes.with.retain(|base| !pending.contains_key(base));
+        alone.constraints.after.retain(|base| !pending.contains_key(base));
+        alone.constraints.with.retain(|base| !pending.contains_key(base));
         let found: Vec<String> =
             cycle(definition, pending).into_iter().chain(define(&mut state, alone, force).err()).collect();
         if !found.is_empty() {
@@ -95,7 +95,7 @@ fn cycle(start: &Package, pending: &BTreeMap<&PackageName, &Package>) -> Option<
     let mut paths = vec![vec![start]];
     let mut seen = BTreeSet::new();
     while let Some(path) = paths.pop() {
-        for base in path.last()?.wishes.bases() {
+        for base in path.last()?.constraints.bases() {
             if *base == start.name {
                 let names = path.iter().map(|package| &package.name).join(" -> ");
                 return Some(format!("dependency cycle: {names} -> {base}; remove one dependency"));

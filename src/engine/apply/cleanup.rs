@@ -3,7 +3,7 @@
 //! Both functions destructure [`State`] without `..`, so that a new field does not compile until it is placed in a group.
 //! Old logs must replay equally: to clean up a field that a released level keeps, add a [`Feature`].
 
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
 use crate::engine::{Feature, NodeId, State};
 use crate::package::{NodeName, PackageName};
 
@@ -133,7 +133,7 @@ pub(super) fn remove_node(state: &mut State, node: NodeId, name: &NodeName) {
 /// Only an `all_nodes` definition follows the membership. A node list that the operator wrote stays as it is.
 fn remove_node_from_package(entry: &mut PackageEntry, node: NodeId, name: &NodeName) {
     entry.every_node.remove(&node);
-    if entry.definition.wishes.all_nodes {
+    if entry.definition.constraints.all_nodes {
         entry.definition.nodes.retain(|listed| listed != name);
         entry.eligibility.remove(name);
         entry.failures.remove(name);

@@ -7,14 +7,15 @@ use itertools::Itertools;
 
 use super::step::{NewEvent, Step};
 use super::{cleanup, keys};
-use crate::engine::backup::offset_above;
-use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX, NewNode};
-use crate::engine::event::EventKind;
+use crate::engine::apply::backup::offset_above;
+use crate::engine::apply::wording;
 use crate::engine::lease::majority;
-use crate::engine::placement::{Barred, eligible, place};
-use crate::engine::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
+use crate::engine::model::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX, NewNode};
+use crate::engine::model::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::placement::{ExcludedNodes, eligible, place};
 use crate::engine::{
-    FOUNDER, Feature, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, Token, WallMillis, wording,
+    FOUNDER, Feature, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, Token, WallMillis,
 };
 use crate::package::{NodeName, PackageName};
 
@@ -88,7 +89,7 @@ pub(super) fn add_node(step: &mut Step, node: &NewNode, token: &str, request: No
 /// Adds the node to every package that lists all nodes. It becomes eligible only if `run` was issued for all the
 /// others.
 fn add_to_all_nodes_packages(step: &mut Step, node: &NodeName) {
-    for entry in step.state.packages.values_mut().filter(|entry| entry.definition.wishes.all_nodes) {
+    for entry in step.state.packages.values_mut().filter(|entry| entry.definition.constraints.all_nodes) {
         let eligibility = entry.eligibility_of_new();
         entry.definition.nodes.push(node.clone());
         entry.eligibility.insert(node.clone(), eligibility);
@@ -165,11 +166,11 @@ pub(super) fn keep_node(step: &mut Step, name: &NodeName) -> Result<Reply, Rejec
 /// unresponsive or fails to start a package, the removal waits.
 fn check_packages_can_move(state: &State, id: NodeId, name: &NodeName) -> Result<(), Rejected> {
     let keeps = |entry: &PackageEntry| {
-        let owns = entry.owner.as_ref().is_some_and(|owner| owner.node == id);
+        let owns = entry.is_owned_by(id);
         owns && matches!(entry.desired, Desired::Running) && eligible(entry, name).is_ok()
     };
     let stuck = |(package, entry): (&PackageName, &PackageEntry)| {
-        let placement = place(state, entry, &Barred::default());
+        let placement = place(state, entry, &ExcludedNodes::default());
         let taken = placement.candidates.iter().any(|candidate| candidate.node != id);
         let why =
             if placement.ruled_out.is_empty() { "it lists no other node".to_owned() } else { placement.reasons() };

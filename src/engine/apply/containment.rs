@@ -1,8 +1,8 @@
 //! Applies containment reports, and tracks which resources predate containment checks.
 
 use super::step::{NewEvent, Step};
-use crate::engine::containment::{ContainmentReport, HazardClass};
-use crate::engine::event::EventKind;
+use crate::engine::lifecycle::containment::{ContainmentReport, HazardClass};
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{Feature, NodeId, Rejected, Reply, State};
 use crate::package::{Package, PackageName, Resource};
 

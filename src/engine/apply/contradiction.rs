@@ -11,7 +11,7 @@ use crate::package::{NodeName, Package, PackageName};
 /// Returns one message for each constraint of `definition` that no placement could satisfy.
 pub(super) fn contradictions(state: &State, definition: &Package) -> Vec<String> {
     let unknown = |name: &&PackageName| !state.packages.contains_key(*name);
-    let missing = definition.wishes.bases().filter(unknown);
+    let missing = definition.constraints.bases().filter(unknown);
     let mut problems: Vec<String> = missing
         .map(|base| {
             format!("package '{}' depends on '{base}', which is not defined; define '{base}' first", definition.name)
@@ -43,7 +43,7 @@ fn cycle(state: &State, definition: &Package) -> Option<String> {
     let mut paths = vec![vec![definition]];
     let mut known = BTreeSet::new();
     while let Some(path) = paths.pop() {
-        for base in path.last()?.wishes.bases() {
+        for base in path.last()?.constraints.bases() {
             if *base == definition.name {
                 let needs = path.iter().skip(1).map(|package| format!("depends on '{}'", package.name));
                 let needs = needs.chain([format!("depends on '{base}'")]).join(", which ");
@@ -68,8 +68,8 @@ fn together<'s>(state: &'s State, definition: &'s Package) -> Vec<&'s Package> {
         let stored = state.packages.get(&package.name);
         let dependents = stored.into_iter().flat_map(|entry| &entry.needed_by);
         let companions = dependents.filter_map(|name| defined(state, definition, name));
-        let companions = companions.filter(|other| other.wishes.with.contains(&package.name));
-        let bases = package.wishes.with.iter().filter_map(|name| defined(state, definition, name));
+        let companions = companions.filter(|other| other.constraints.with.contains(&package.name));
+        let bases = package.constraints.with.iter().filter_map(|name| defined(state, definition, name));
         for other in bases.chain(companions).collect::<Vec<_>>() {
             if found.iter().all(|known| known.name != other.name) {
                 found.push(other);
@@ -82,7 +82,7 @@ fn together<'s>(state: &'s State, definition: &'s Package) -> Vec<&'s Package> {
 fn apart(together: &[&Package]) -> Option<String> {
     let names: BTreeSet<&PackageName> = together.iter().map(|package| &package.name).collect();
     let both = |package: &&Package| {
-        let other = package.wishes.apart_from.iter().find(|other| names.contains(other))?;
+        let other = package.constraints.apart_from.iter().find(|other| names.contains(other))?;
         Some((package.name.clone(), other.clone()))
     };
     let (one, other) = together.iter().find_map(both)?;
@@ -109,9 +109,9 @@ fn no_suitable_node(state: &State, together: &[&Package]) -> Option<String> {
             )
         });
     }
-    let capacities: BTreeSet<&String> = together.iter().flat_map(|package| package.wishes.needs.keys()).collect();
+    let capacities: BTreeSet<&String> = together.iter().flat_map(|package| package.constraints.needs.keys()).collect();
     capacities.into_iter().find_map(|capacity| {
-        let need = |package: &&Package| package.wishes.needs.get(capacity).copied().map_or(0, u64::from);
+        let need = |package: &&Package| package.constraints.needs.get(capacity).copied().map_or(0, u64::from);
         let needed: u64 = together.iter().map(need).sum();
         let has = |node: &&NodeName| {
             let id = state.node_named(node)?;

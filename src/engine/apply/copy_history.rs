@@ -1,8 +1,8 @@
 //! Records the history of a package's copies, and the events for data that pkgctl keeps. Nothing is stored before level 5.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
 use crate::engine::replication::{Change, CopyHistory, Details, Group, outside_writes_advice};
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{NodeId, State};
 use crate::package::PackageName;
 

@@ -1,15 +1,15 @@
-//! Applies the commands that replace credentials (`engine::credentials`). From level 5 on.
+//! Applies the commands that replace credentials (`engine::access::credentials`). From level 5 on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::step::{NewEvent, Step, clip};
 use super::{cluster, keys, operator};
-use crate::engine::credentials::{
+use crate::engine::access::credentials::{
     CaRotation, CredentialChange, Issuer, NewCa, Stage, TOKEN_ID_CHARS, USER_KEYS_MAX, UserCertificate,
 };
-use crate::engine::event::EventKind;
-use crate::engine::operator::{ClientName, Grant, Role};
+use crate::engine::access::operator::{ClientName, Grant, Role};
 use crate::engine::replication::Password;
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State, WallMillis};
 use crate::package::PackageName;
 

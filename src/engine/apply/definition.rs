@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::step::{NewEvent, Step, clip, listed};
 use super::validation::check_definition;
 use super::{cleanup, containment, fence, replication, rollout};
-use crate::engine::event::EventKind;
-use crate::engine::marker::Marker;
-use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
-use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State, Token, wording};
+use crate::engine::apply::wording;
+use crate::engine::model::state::{Cause, Desired, Eligibility, PackageEntry};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::reporting::marker::Marker;
+use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State, Token};
 use crate::package::kind::database_replacement;
 use crate::package::{NodeName, On, Package, PackageName};
 
@@ -144,7 +145,7 @@ fn redefined_entry(step: &Step, mut entry: PackageEntry, definition: &Package) -
 
 /// Nodes that are still listed keep their eligibility. An added node waits for `run`, unless the package is for all nodes.
 fn redefined_eligibility(entry: &PackageEntry, definition: &Package) -> BTreeMap<NodeName, Eligibility> {
-    let of_added = if definition.wishes.all_nodes { entry.eligibility_of_new() } else { Eligibility::NotRun };
+    let of_added = if definition.constraints.all_nodes { entry.eligibility_of_new() } else { Eligibility::NotRun };
     let nodes = definition.nodes.iter();
     nodes.map(|node| (node.clone(), entry.eligibility.get(node).unwrap_or(&of_added).clone())).collect()
 }
@@ -157,7 +158,7 @@ fn is_listed(step: &Step, definition: &Package, node: NodeId) -> bool {
 /// Updates every package's `needed_by` for the dependencies of `definition`.
 fn index_dependencies(state: &mut State, definition: &Package) {
     for (name, entry) in &mut state.packages {
-        if definition.wishes.bases().any(|base| base == name) {
+        if definition.constraints.bases().any(|base| base == name) {
             entry.needed_by.insert(definition.name.clone());
         } else {
             entry.needed_by.remove(&definition.name);

@@ -1,10 +1,10 @@
 //! Applies a node's reports on every-node resources. They guide placement but never grant ownership.
 
 use super::step::{NewEvent, Step};
-use crate::engine::event::{EventKind, ResourceStep};
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::state::{Desired, ResourceState};
-use crate::engine::supervisor::Grounds;
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
+use crate::engine::lifecycle::supervisor::Grounds;
+use crate::engine::model::state::{Desired, ResourceState};
+use crate::engine::reporting::event::{EventKind, ResourceStep};
 use crate::engine::{Feature, Level, NodeId, Rejected, Reply, State};
 use crate::package::PackageName;
 
@@ -36,9 +36,9 @@ pub(super) fn report_condition(
     }
     let is_news = before.is_none_or(|before| recorded_health(&before, level) != recorded_health(&report, level));
     let what = match recorded_health(&report, level) {
-        LocalHealth::Coming => EventKind::EveryNodeStarting,
-        LocalHealth::Well => EventKind::EveryNodeHealthy,
-        LocalHealth::Ill => EventKind::EveryNodeUnhealthy,
+        LocalHealth::Starting => EventKind::EveryNodeStarting,
+        LocalHealth::Healthy => EventKind::EveryNodeHealthy,
+        LocalHealth::Unhealthy => EventKind::EveryNodeUnhealthy,
     };
     let why = format!("on {name}: {}", report.note);
     entry.every_node.insert(node, report);
@@ -52,7 +52,7 @@ pub(super) fn report_condition(
 fn recorded_health(report: &LocalReport, level: Level) -> LocalHealth {
     let is_any_down = report.resources.iter().any(|resource| resource.state != ResourceState::Up);
     match report.condition {
-        LocalHealth::Well if is_any_down && level.supports(Feature::RecoveryRecords) => LocalHealth::Ill,
+        LocalHealth::Healthy if is_any_down && level.supports(Feature::RecoveryRecords) => LocalHealth::Unhealthy,
         condition => condition,
     }
 }

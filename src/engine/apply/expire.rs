@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 
 use super::step::{NewEvent, Step};
-use crate::engine::command::Takeover;
-use crate::engine::dependencies::lack;
-use crate::engine::event::{EventKind, Timeline};
+use crate::engine::apply::wording;
 use crate::engine::lease::majority;
-use crate::engine::marker::Marker;
-use crate::engine::state::{Desired, Eligibility, PackageEntry};
-use crate::engine::{Feature, Incarnation, NodeId, Rejected, Reply, SessionId, State, wording};
+use crate::engine::model::command::Takeover;
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
+use crate::engine::reporting::event::{EventKind, Timeline};
+use crate::engine::reporting::marker::Marker;
+use crate::engine::scheduling::dependencies::unmet_dependency;
+use crate::engine::{Feature, Incarnation, NodeId, Rejected, Reply, SessionId, State};
 use crate::package::{NodeName, PackageName};
 
 /// Enforces rule 12 without trusting any earlier check: the session is live, the agreements of current incarnations
@@ -67,10 +68,12 @@ pub(super) fn record_unowned(step: &mut Step, package: &PackageName, node: NodeI
             && !state.awaiting.contains_key(package)
             && has_live_eligible_node(state, entry)
     };
-    let why = match state.packages.get(package).filter(can_follow).and_then(|entry| lack(state, entry)) {
-        Some(lack) => format!("{} after the loss of {}: {lack}", Marker::AwaitsBase, state.name_of(node)),
+    let why = match state.packages.get(package).filter(can_follow).and_then(|entry| unmet_dependency(state, entry)) {
+        Some(unmet_dependency) => {
+            format!("{} after the loss of {}: {unmet_dependency}", Marker::AwaitsBase, state.name_of(node))
+        }
         // The notification must say what to do, because no device will end the wait.
-        None if state.supports(Feature::ConfirmedTakeovers) && !state.fence_devices.contains_key(&node) => {
+        None if state.supports(Feature::ConfirmedTakeovers) && !state.has_fence_device(node) => {
             state.fence_wait(package).map_or_else(|| why.to_owned(), |wait| format!("{why}; {wait}"))
         }
         None => why.to_owned(),

@@ -2,12 +2,15 @@
 //! these commands, or when the node registers a new session (`session::register`). Only a wait for a stop command has a limit.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::fence::levels::DEVICES_MAX;
-use crate::engine::fence::wait::TakeoverWait;
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice, PowerTest};
-use crate::engine::state::Session;
-use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, SessionId, wording};
+use crate::engine::apply::wording;
+use crate::engine::membership::fence::levels::DEVICES_MAX;
+use crate::engine::membership::fence::wait::TakeoverWait;
+use crate::engine::membership::fence::{
+    Awaiting, FenceAction, FenceDevice, FenceOutcome, Fencing, LeveledDevice, PowerTest,
+};
+use crate::engine::model::state::Session;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, SessionId};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// Stores or replaces a node's first device. The proposer must check that the fence agent accepts the options.
@@ -17,7 +20,7 @@ pub(super) fn set(step: &mut Step, node: &NodeName, device: &FenceDevice) -> Res
     if !problems.is_empty() {
         return Err(Rejected::Invalid(problems.join("\n")));
     }
-    if step.state.fence_devices.get(&id) == Some(device) {
+    if step.state.first_fence_device(id) == Some(device) {
         return Ok(Reply::Already);
     }
     let first = LeveledDevice { level: 1, device: device.clone() };
@@ -111,7 +114,7 @@ pub(super) fn report_power_test(step: &mut Step, node: NodeId, test: &PowerTest)
 /// Records how long a member's devices needed to cut its power.
 pub(super) fn report_power_off(step: &mut Step, node: NodeId, took: Millis) -> Result<Reply, Rejected> {
     step.member(node)?;
-    if !step.state.fence_devices.contains_key(&node) {
+    if !step.state.has_fence_device(node) {
         return Err(Rejected::NoFenceDevice { node: step.fenced_name(node)? });
     }
     let previous = step.state.power_off_times.insert(node, took);
@@ -121,7 +124,7 @@ pub(super) fn report_power_off(step: &mut Step, node: NodeId, took: Millis) -> R
 /// Records an operator's request to fence a node. A node with a live session requires `force`.
 pub(super) fn order(step: &mut Step, node: &NodeName, action: FenceAction, force: bool) -> Result<Reply, Rejected> {
     let id = step.to_fence(node)?;
-    if !step.state.fence_devices.contains_key(&id) {
+    if !step.state.has_fence_device(id) {
         return Err(Rejected::NoFenceDevice { node: node.clone() });
     }
     super::standalone::check_order(step, id, action)?;
@@ -144,7 +147,7 @@ pub(super) fn begin(step: &mut Step, node: NodeId, after: LogIndex, why: &str) -
     if !step.state.to_be_fenced().contains(&node) {
         return Err(Rejected::Invalid(format!("no fencing of {name} is pending")));
     }
-    if !step.state.fence_devices.contains_key(&node) {
+    if !step.state.has_fence_device(node) {
         return Err(Rejected::NoFenceDevice { node: name });
     }
     let index = step.index;

@@ -1,8 +1,8 @@
 //! Records the results of hooks. Nothing is stored before level 5.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::placement::hook_failures::{HookFailure, HookResult, updated};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::placement::hook_failures::{HookFailure, HookResult, updated};
 use crate::engine::{NodeId, Rejected, Reply};
 use crate::package::{PackageName, Resource};
 

@@ -1,9 +1,9 @@
 //! `maintenance on --all --keep-running` in the log (lease rules 24, 26 and 27).
 
 use super::step::{NewEvent, Step};
-use crate::engine::event::EventKind;
 use crate::engine::lease::coverage::{Report, Stage};
-use crate::engine::maintenance::Scope;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::maintenance::Scope;
 use crate::engine::{NodeId, Rejected, Reply, SessionId, WallMillis};
 
 /// Starts maintenance of every package and turns the mode on. Repeating it makes every owner report again.

@@ -1,4 +1,4 @@
-//! Applies the commands that rotate the datagram key (`engine::keys`).
+//! Applies the commands that rotate the datagram key (`engine::access::keys`).
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,11 @@ use itertools::Itertools;
 
 use super::step::{NewEvent, Step, clip};
 use crate::engine::LogIndex;
-use crate::engine::event::EventKind;
-use crate::engine::keys::KeyStep;
-use crate::engine::state::DatagramKey;
-use crate::engine::{NodeId, Nonce, Rejected, Reply, wording};
+use crate::engine::access::keys::KeyStep;
+use crate::engine::apply::wording;
+use crate::engine::model::state::DatagramKey;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{NodeId, Nonce, Rejected, Reply};
 
 /// Requests a rotation. One that is already in progress does not suffice, because its key may be exposed too.
 pub(super) fn request_rotation(step: &mut Step, why: &str) {

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 
 use super::step::{NewEvent, Step};
-use crate::engine::command::LEASE_SET_MAX;
-use crate::engine::event::EventKind;
+use crate::engine::apply::wording;
 use crate::engine::lease::Fact;
-use crate::engine::{NodeId, Rejected, Reply, SetId, wording};
+use crate::engine::model::command::LEASE_SET_MAX;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{NodeId, Rejected, Reply, SetId};
 
 /// Adds a lease set. Each member must be a Raft voter that has committed a `VoterUp` (rule 14), and at most one other
 /// set may be unretired (rule 15).

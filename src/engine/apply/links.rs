@@ -1,8 +1,8 @@
 //! Applies a node's report on its `links`, which confirms and removes them.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::links::LinkReport;
+use crate::engine::network::links::LinkReport;
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{NodeId, Rejected, Reply};
 
 /// Stores the report. Only the reporting node's links change, so a removal never rests on an old probe.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::maintenance::{Directive, LONG_AFTER, NodeMaintenance, Scope};
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::maintenance::{Directive, LONG_AFTER, NodeMaintenance, Scope};
 use crate::engine::{Rejected, Reply, WallMillis};
 use crate::package::PackageName;
 
@@ -20,7 +20,7 @@ pub(super) fn begin(step: &mut Step, scope: &Scope, until: Option<WallMillis>) -
         }
         Scope::Node(name) => {
             let node = step.named(name)?;
-            let has = |entry: &PackageEntry| entry.owner.as_ref().is_some_and(|owner| owner.node == node);
+            let has = |entry: &PackageEntry| entry.is_owned_by(node);
             let owned = step.state.packages.iter().filter(|(_, entry)| has(entry)).map(|(package, _)| package.clone());
             let owned: BTreeSet<PackageName> = owned.collect();
             let before = step.state.maintenance.nodes.remove(&node).map_or_default(|before| before.packages);

@@ -2,7 +2,7 @@
 //!
 //! Every command checks its preconditions when it is applied, and changes nothing unless all of them hold. This module
 //! reads no clock, random number or host state. Timestamps come from the proposer, and safety never depends on them.
-//! Text that is composed here and stored is frozen for released levels: see `engine::wording`.
+//! Text that is composed here and stored is frozen for released levels: see `engine::apply::wording`.
 //!
 //! `dispatch` maps each command to the submodule that applies it. `step` holds the context that all commands share.
 //! A package's commands are in `definition` (checked by `validation`), `package`, `owner` and `rollout`. `cleanup` removes what
@@ -59,11 +59,11 @@ pub use self::replication::check_removal;
 use self::step::Step;
 pub(crate) use self::step::{clip, matches_clipped};
 pub(crate) use self::two_node::{PeerOff, check_two_node, take_over};
-use super::command::Entry;
-use super::event::Event;
 use super::kv::Key;
 use super::lease::{Fact, Rules};
 use super::{Command, LogIndex, NodeId, Rejected, Reply, State};
+use crate::engine::model::command::Entry;
+use crate::engine::reporting::event::Event;
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,10 +155,10 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::EndFence { node, begun, outcome } => fence::end(step, *node, *begun, outcome),
         Command::ConfirmFence { node } => fence::confirm(step, node),
         Command::ConfirmUnlisted => standalone::confirm_unlisted(step),
-        Command::SayWhole => standalone::end_standalone(step),
-        Command::SayWatchdog { node, watchdog } => node::report_watchdog(step, *node, watchdog.as_ref()),
-        Command::SayInterfaces { node, dead, contested } => node::report_network(step, *node, dead, contested),
-        Command::SayCondition { package, node, report, steps } => {
+        Command::EndStandalone => standalone::end_standalone(step),
+        Command::ReportWatchdog { node, watchdog } => node::report_watchdog(step, *node, watchdog.as_ref()),
+        Command::ReportInterfaces { node, dead, contested } => node::report_network(step, *node, dead, contested),
+        Command::ReportLocalHealth { package, node, report, steps } => {
             everywhere::report_condition(step, package, *node, report.as_ref(), steps)
         }
         Command::ReportContainment { package, node, report } => containment::report(step, package, *node, report),
@@ -168,7 +168,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ChangeReplication { package, revision, change } => {
             replication::change(step, package, *revision, change)
         }
-        Command::SayEnding { session, ends, stops } => session::shutdown(step, *session, ends.then_some(*stops)),
+        Command::ReportShutdown { session, ends, stops } => session::shutdown(step, *session, ends.then_some(*stops)),
         Command::DrainNode { node, until } => node::drain(step, node, *until),
         Command::UndrainNode { node } => node::undrain(step, node),
         Command::BeginMaintenance { scope, until } => maintenance::begin(step, scope, *until),
@@ -183,7 +183,7 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportNotifier { node, has_target } => node::report_notifier(step, *node, *has_target),
         Command::ReportRestarts { package, token, report } => recovery::report_restarts(step, package, *token, report),
         Command::ReportChecks { package, node, warnings } => recovery::report_checks(step, package, *node, warnings),
-        Command::SayHttp { node, address } => node::report_http(step, *node, *address),
+        Command::ReportHttp { node, address } => node::report_http(step, *node, *address),
         Command::AddLeaseSet { members, after } => lease_set::add(step, members, *after),
         Command::RetireLeaseSet { set } => lease_set::retire(step, *set),
         Command::DefinePackage { definition, replaces } => definition::define(step, definition, *replaces),
@@ -207,7 +207,9 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::ReportQuorumLoss { node, loss } => outage::report_quorum_loss(step, *node, loss),
         Command::ReportService { problems } => Ok(outage::report_service(step, problems)),
         Command::ReportOutages { changes } => Ok(outage::report(step, changes)),
-        Command::SayTold { target, up_to, lost } => notice::report_delivery(step, target, *up_to, lost.as_deref()),
+        Command::ReportDelivery { target, up_to, lost } => {
+            notice::report_delivery(step, target, *up_to, lost.as_deref())
+        }
         Command::SetTwoNode { on, fence_delay, choices } => two_node::set(step, *on, *fence_delay, *choices),
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),

@@ -1,7 +1,7 @@
 //! Records the delivery progress of notifications.
 
 use super::step::{Step, clip};
-use crate::engine::notice::{Lost, TARGETS_MAX};
+use crate::engine::reporting::notice::{Lost, TARGETS_MAX};
 use crate::engine::{LogIndex, Rejected, Reply};
 
 /// Records that the events through `up_to` were delivered to `target`, or were lost for the given reason. The sender

@@ -1,10 +1,11 @@
 //! Admits and revokes remote users, who authenticate with client certificates.
 
 use super::step::{NewEvent, Step};
-use crate::engine::command::PACKAGES_MAX;
-use crate::engine::event::EventKind;
-use crate::engine::operator::{ClientName, Grant, OPERATORS_MAX, Operator};
-use crate::engine::{Feature, Rejected, Reply, wording};
+use crate::engine::access::operator::{ClientName, Grant, OPERATORS_MAX, Operator};
+use crate::engine::apply::wording;
+use crate::engine::model::command::PACKAGES_MAX;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{Feature, Rejected, Reply};
 use crate::package::PackageName;
 
 /// Admits a remote user before their certificate is signed. A revoked name is never reused: certificates carry only the

@@ -1,8 +1,8 @@
 //! Records the beginning and end of outages.
 
 use super::step::{NewEvent, Step, listed};
-use crate::engine::event::{Detail, EventKind, QuorumLoss};
-use crate::engine::outage::{CHANGES_MAX, OutageChange, ServiceProblems};
+use crate::engine::reporting::event::{Detail, EventKind, QuorumLoss};
+use crate::engine::reporting::outage::{CHANGES_MAX, OutageChange, ServiceProblems};
 use crate::engine::{NodeId, Rejected, Reply};
 
 pub(super) fn report_service(step: &mut Step, problems: &ServiceProblems) -> Reply {

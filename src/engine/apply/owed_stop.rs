@@ -1,8 +1,8 @@
 //! Records the stops that nodes owe, and their confirmation. Nothing is stored before level 4.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::containment::OwedStop;
-use crate::engine::event::EventKind;
+use crate::engine::lifecycle::containment::OwedStop;
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{Feature, NodeId, Rejected, Reply, SessionId};
 use crate::package::{On, PackageName, Resource};
 

@@ -2,14 +2,15 @@
 //! or its session ends (rule 21).
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
-use crate::engine::event::{EventKind, ResourceStep};
-use crate::engine::marker::forced_stop;
-use crate::engine::occupancy::{Load, Owners};
-use crate::engine::reason::Reason;
-use crate::engine::retry::Failures;
-use crate::engine::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
-use crate::engine::{Feature, NodeId, Rejected, Reply, SessionId, Token, wording};
+use crate::engine::apply::wording;
+use crate::engine::model::command::{RESOURCES_MAX, ReleaseOutcome};
+use crate::engine::model::state::{Eligibility, Ownership, Phase, PhaseReport, ResourceReport, Switchover};
+use crate::engine::reporting::event::{EventKind, ResourceStep};
+use crate::engine::reporting::marker::forced_stop;
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::occupancy::{Load, Owners};
+use crate::engine::scheduling::retry::Failures;
+use crate::engine::{Feature, NodeId, Rejected, Reply, SessionId, Token};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// A planned switchover: the owner sees `moving_to`, stops, and its release hands the package over.
@@ -42,7 +43,7 @@ pub(super) fn switch(
     }
     // Another move may have occupied the target since this one was planned.
     if step.state.supports(Feature::CheckedSwitchovers)
-        && let Err(obstacle) = load.bears(step.package(package)?, step.state.capacities.get(&to))
+        && let Err(obstacle) = load.has_capacity_for(step.package(package)?, step.state.capacities.get(&to))
     {
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why: format!("it {obstacle}") });
     }

@@ -12,10 +12,11 @@
 
 use super::step::{NewEvent, Step, clip, listed};
 use super::{copy_history, everywhere, hooks, recovery, switchover};
-use crate::engine::command::StopScope;
-use crate::engine::event::EventKind;
-use crate::engine::state::{Cause, Desired, Eligibility, PackageEntry};
-use crate::engine::{Rejected, Reply, wording};
+use crate::engine::apply::wording;
+use crate::engine::model::command::StopScope;
+use crate::engine::model::state::{Cause, Desired, Eligibility, PackageEntry};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{Rejected, Reply};
 use crate::package::{NodeName, PackageName};
 
 /// Lets the package run on every listed node, or adds only `node` to those where it may run.

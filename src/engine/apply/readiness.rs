@@ -4,8 +4,8 @@
 
 use super::reboot::qualified;
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
 use crate::engine::{Feature, NodeId, Rejected, Reply, State};
 use crate::package::{NodeName, PackageName};
 

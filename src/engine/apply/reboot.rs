@@ -1,10 +1,10 @@
 //! Advances the stages of planned reboots, and records the problems that outlast them. Nothing is stored before level 6.
 
 use super::step::{NewEvent, Step};
-use crate::engine::event::EventKind;
-use crate::engine::marker::Marker;
-use crate::engine::outage::reboot::Reboot;
-use crate::engine::state::Desired;
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::event::EventKind;
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::outage::reboot::Reboot;
 use crate::engine::{NodeId, SessionId, State};
 use crate::package::PackageName;
 

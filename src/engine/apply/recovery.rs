@@ -2,13 +2,13 @@
 
 use super::owner::OwnerReport;
 use super::step::Step;
-use crate::engine::check_warning::CheckWarning;
-use crate::engine::command::{RESOURCES_MAX, ReleaseOutcome};
-use crate::engine::dependencies::bases;
-use crate::engine::event::StepEnd;
-use crate::engine::marker::Marker;
-use crate::engine::recovery::{PastFailure, RestartReport};
-use crate::engine::state::{Cause, Phase, ResourceState};
+use crate::engine::model::command::{RESOURCES_MAX, ReleaseOutcome};
+use crate::engine::model::state::{Cause, Phase, ResourceState};
+use crate::engine::reporting::check_warning::CheckWarning;
+use crate::engine::reporting::event::StepEnd;
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::recovery::{PastFailure, RestartReport};
+use crate::engine::scheduling::dependencies::bases;
 use crate::engine::{NodeId, Rejected, Reply, Token};
 use crate::package::{NodeName, PackageName};
 

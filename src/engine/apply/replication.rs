@@ -1,13 +1,13 @@
 //! Changes the in-sync set of a replicated resource, and keeps other commands from removing its last copy.
 
 use super::step::{NewEvent, Step, clip, listed};
-use crate::engine::event::{Detail, EventKind, Writes};
-use crate::engine::marker::Marker;
+use crate::engine::model::state::Desired;
 use crate::engine::replication::{
     Binding, Change, Claim, Content, CopyId, CopyReport, GracefulStop, Group, Password, Rebuild, Replica, Replication,
     SyncState, UNKNOWN_POSITION,
 };
-use crate::engine::state::Desired;
+use crate::engine::reporting::event::{Detail, EventKind, Writes};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{Feature, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::kind::Capabilities;
 use crate::package::kind::{Replicated, ReplicationMode};
@@ -376,7 +376,8 @@ pub(super) fn check_definition(state: &State, new: &Package, problems: &mut Vec<
              list more nodes"
         ));
     }
-    if matches!(new.replicated(), Some((_, Replicated::Drbd(_)))) && (new.nodes.len() != 2 || new.wishes.all_nodes) {
+    if matches!(new.replicated(), Some((_, Replicated::Drbd(_)))) && (new.nodes.len() != 2 || new.constraints.all_nodes)
+    {
         problems.push(format!("DRBD replicates between exactly two nodes; list those two in 'nodes' of '{name}'"));
     }
     if let Some((_, service)) = new.replicated() {
@@ -460,7 +461,7 @@ fn check_last_copy(group: Group<'_>, stays: impl Fn(NodeId) -> bool) -> Result<(
     if current.is_empty() || current.iter().copied().any(stays) {
         return Ok(());
     }
-    let package = &group.entry.definition.name;
+    let package = group.entry.name();
     let nodes = listed(current.iter().map(|id| group.state.name_of(*id)));
     Err(format!(
         "the only current data of '{package}' is on {nodes}; wait until another copy is in sync, or halt the package \

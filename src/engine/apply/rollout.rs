@@ -24,10 +24,10 @@ use std::collections::BTreeMap;
 
 pub(super) use self::begin::{baseline, begin_update, restart};
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::rollout::{Progress, Rollout, Target};
-use crate::engine::state::PackageEntry;
-use crate::engine::supervisor::Grounds;
+use crate::engine::lifecycle::rollout::{Progress, Rollout, Target};
+use crate::engine::lifecycle::supervisor::Grounds;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::{NodeName, Package, PackageName};
 

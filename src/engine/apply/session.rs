@@ -1,11 +1,12 @@
 //! Voter incarnations (rules 9 and 11) and sessions (rules 4 and 5).
 
 use super::step::{NewEvent, Step};
-use crate::engine::command::{TTL_MAX, TTL_MIN};
-use crate::engine::event::EventKind;
+use crate::engine::apply::wording;
 use crate::engine::lease::Fact;
-use crate::engine::state::{Ending, Session, VoterLife};
-use crate::engine::{Feature, Incarnation, LogIndex, NodeId, Nonce, Rejected, Reply, SessionId, wording};
+use crate::engine::model::command::{TTL_MAX, TTL_MIN};
+use crate::engine::model::state::{Ending, Session, VoterLife};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{Feature, Incarnation, LogIndex, NodeId, Nonce, Rejected, Reply, SessionId};
 use crate::package::Millis;
 
 /// Starts a new incarnation, because the voter's keeper has restarted or needs to clear its fences. Its earlier

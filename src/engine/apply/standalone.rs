@@ -1,10 +1,11 @@
 //! After force-standalone, records the confirmations that the former members are off and that the old cluster is gone.
 
 use super::step::{NewEvent, Step, clip};
-use crate::engine::event::EventKind;
-use crate::engine::fence::FenceAction;
-use crate::engine::standalone::{Confirmation, Standalone};
-use crate::engine::{NodeId, Rejected, Reply, wording};
+use crate::engine::apply::wording;
+use crate::engine::membership::fence::FenceAction;
+use crate::engine::membership::standalone::{Confirmation, Standalone};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::{NodeId, Rejected, Reply};
 use crate::package::NodeName;
 
 /// Records an operator's confirmation that the former members named `name` are off. Returns whether any was

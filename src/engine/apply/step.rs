@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 
-use crate::engine::command::Entry;
-use crate::engine::command::RESOURCES_MAX;
-use crate::engine::dependencies::bases;
-use crate::engine::event::{Detail, Event, EventKind, ResourceStep, TEXT_MAX_BYTES, Timeline};
+use crate::engine::apply::wording;
 use crate::engine::kv::Key;
 use crate::engine::lease::{Fact, Rules};
-use crate::engine::marker::Author;
-use crate::engine::placement::{accepts, eligible};
-use crate::engine::reason::Reason;
-use crate::engine::state::{Cause, Desired, Ownership, PackageEntry};
-use crate::engine::{Applied, Feature, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis, wording};
+use crate::engine::model::command::Entry;
+use crate::engine::model::command::RESOURCES_MAX;
+use crate::engine::model::state::{Cause, Desired, Ownership, PackageEntry};
+use crate::engine::reporting::event::{Detail, Event, EventKind, ResourceStep, TEXT_MAX_BYTES, Timeline};
+use crate::engine::reporting::marker::Author;
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::bases;
+use crate::engine::scheduling::placement::{accepts, eligible};
+use crate::engine::{Applied, Feature, LogIndex, NodeId, Rejected, Reply, SessionId, State, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// An entry that is being applied.
@@ -197,7 +198,7 @@ impl<'a> Step<'a> {
             entry.report = None;
             entry.unowned = None;
         }
-        crate::engine::steering::count_ownership(self.state, package);
+        crate::engine::network::steering::count_ownership(self.state, package);
         super::recovery::assigned(self, package);
     }
 
@@ -213,7 +214,7 @@ impl<'a> Step<'a> {
             let cause = self.cause(&wording::autostart_disabled(self.state.level, name));
             let Some(entry) = self.state.packages.get_mut(name) else { continue };
             let in_maintenance = self.state.maintenance.of(name).is_some();
-            if !entry.definition.wishes.autostart && entry.desired == Desired::Running && !in_maintenance {
+            if !entry.definition.constraints.autostart && entry.desired == Desired::Running && !in_maintenance {
                 entry.desired = Desired::Halted;
                 entry.halted = Some(cause.clone());
                 self.record(NewEvent::new(EventKind::Stopped, cause.why).package(name));

@@ -13,13 +13,13 @@
 //! | in transit | its origin is drained while it is down ([`draining`]) | settled |
 
 use super::step::Step;
-use crate::engine::command::ReleaseOutcome;
-use crate::engine::dependencies::{bases, dependents, is_halted_with};
-use crate::engine::reason::Reason;
-use crate::engine::retry::is_over;
-use crate::engine::state::{Ownership, PackageEntry};
-use crate::engine::supervisor::reason_to_stop;
-use crate::engine::switchover::{BACKOFF_MIN, Origin, count_failure};
+use crate::engine::lifecycle::supervisor::reason_to_stop;
+use crate::engine::model::command::ReleaseOutcome;
+use crate::engine::model::state::{Ownership, PackageEntry};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::{bases, dependents, is_halted_with};
+use crate::engine::scheduling::retry::is_over;
+use crate::engine::scheduling::switchover::{BACKOFF_MIN, Origin, count_failure};
 use crate::engine::{Feature, NodeId, State, WallMillis};
 use crate::package::{NodeName, PackageName};
 
@@ -97,7 +97,7 @@ pub(super) fn running(state: &mut State, package: &PackageName, node: NodeId) {
 pub(super) fn halted(state: &mut State, package: &PackageName) {
     let Some(entry) = state.packages.get(package) else { return };
     let affected = dependents(state, entry).into_iter().chain([entry]);
-    let names: Vec<PackageName> = affected.map(|entry| entry.definition.name.clone()).collect();
+    let names: Vec<PackageName> = affected.map(|entry| entry.name().clone()).collect();
     for name in &names {
         clear_origin(state, name);
     }
@@ -109,7 +109,7 @@ pub(super) fn draining(state: &mut State, node: NodeId) -> bool {
     let before = state.switchovers.clone();
     for package in before.keys() {
         let Some(entry) = state.packages.get(package) else { continue };
-        let is_owned_here = entry.owner.as_ref().is_some_and(|owner| owner.node == node);
+        let is_owned_here = entry.is_owned_by(node);
         let is_abandoned = state.origin(entry).is_some_and(|(origin, _)| origin == node) && is_down(state, entry);
         state.change_switchovers(package, |switchovers| {
             if is_owned_here {

@@ -1,11 +1,11 @@
 //! Turns two-node mode on and off, and builds the state that follows a takeover.
 
 use super::step::{NewEvent, Step};
-use crate::engine::command::Entry;
-use crate::engine::event::EventKind;
-use crate::engine::fence::{FenceAction, Fencing, TIMEOUT_MAX};
 use crate::engine::lease::Rules;
-use crate::engine::two_node::{FencingChoices, TwoNode};
+use crate::engine::membership::fence::{FenceAction, Fencing, TIMEOUT_MAX};
+use crate::engine::membership::two_node::{FencingChoices, TwoNode};
+use crate::engine::model::command::Entry;
+use crate::engine::reporting::event::EventKind;
 use crate::engine::{Command, Feature, LogIndex, NodeId, Rejected, Reply, SessionId, SetId, State, WallMillis};
 use crate::package::Millis;
 
@@ -45,7 +45,7 @@ pub(crate) fn check_two_node(state: &State, on: bool, fence_delay: Option<Millis
     if delay > TIMEOUT_MAX {
         return Err(Rejected::Invalid(format!("the fence delay must be at most {TIMEOUT_MAX}, not {delay}")));
     }
-    match state.nodes.iter().find(|(id, _)| !state.fence_devices.contains_key(id)) {
+    match state.nodes.iter().find(|(id, _)| !state.has_fence_device(**id)) {
         Some((_, node)) => Err(Rejected::NoFenceDevice { node: node.name.clone() }),
         None => Ok(()),
     }

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use super::contradiction::contradictions;
 use super::replication;
 use super::step::{Step, listed};
-use crate::engine::command::PACKAGES_MAX;
-use crate::engine::placement::Barred;
-use crate::engine::preflight::targets;
-use crate::engine::{Feature, Rejected, State, steering};
+use crate::engine::model::command::PACKAGES_MAX;
+use crate::engine::network::steering;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::preflight::targets;
+use crate::engine::{Feature, Rejected, State};
 use crate::package::conflict::find_conflicts;
-use crate::package::{Finding, IpResource, NodeName, Package};
+use crate::package::{IpResource, NodeName, NodeProblem, Package};
 
 /// Fails with all problems of the definition, one per line.
 pub(super) fn check_definition(step: &Step, definition: &Package) -> Result<(), Rejected> {
@@ -34,7 +35,7 @@ pub(super) fn check_definition(step: &Step, definition: &Package) -> Result<(), 
 /// Whether the package is new, or has other constraints or nodes than its stored definition.
 fn changes_placement(state: &State, definition: &Package) -> bool {
     let Some(stored) = state.packages.get(&definition.name) else { return true };
-    stored.definition.wishes != definition.wishes || stored.definition.nodes != definition.nodes
+    stored.definition.constraints != definition.constraints || stored.definition.nodes != definition.nodes
 }
 
 /// The node list must name at least one member, each at most once, and no witness.
@@ -86,7 +87,7 @@ fn listed_target(state: &State, definition: &Package) -> Option<NodeName> {
     if state.maintenance.of(name).is_some() || state.rollout_progress(name).is_some() {
         return None;
     }
-    let candidates = targets(state, state.packages.get(name)?, &Barred::default()).candidates;
+    let candidates = targets(state, state.packages.get(name)?, &ExcludedNodes::default()).candidates;
     candidates.into_iter().map(|candidate| candidate.name).find(|node| definition.nodes.contains(node))
 }
 
@@ -129,7 +130,7 @@ fn check_addresses(state: &State, definition: &Package, problems: &mut Vec<Strin
         }
         earlier.push(ip);
     }
-    problems.extend(steering::routes_to_members(state, definition).iter().map(Finding::with_remedy));
+    problems.extend(steering::routes_to_members(state, definition).iter().map(NodeProblem::with_remedy));
     let others = state.packages.values().map(|entry| &entry.definition);
     problems.extend(find_conflicts(definition, others, per_link).iter().map(ToString::to_string));
 }

@@ -238,14 +238,17 @@ pub(in crate::engine) fn listen_works(name: impl Display) -> String {
 mod tests {
     use super::*;
     use crate::engine::apply::tests::{Log, p1};
-    use crate::engine::state::Watchdog;
+    use crate::engine::model::state::Watchdog;
     use crate::engine::{Command, SessionId};
 
     /// The session of n1, and what is stored when n1 loses its watchdog and then its lease.
     fn stored_at(level: Level) -> (SessionId, [String; 2]) {
         let mut log = Log::three();
         log.say(Command::RaiseLevel { to: level });
-        log.say(Command::SayWatchdog { node: log.nodes[0], watchdog: Some(Watchdog::Unusable { why: "busy".into() }) });
+        log.say(Command::ReportWatchdog {
+            node: log.nodes[0],
+            watchdog: Some(Watchdog::Unusable { why: "busy".into() }),
+        });
         let event = log.state.events.back().unwrap().why.to_string();
         log.run();
         log.assign(0);

@@ -1,10 +1,10 @@
-//! Values as length-prefixed frames on a byte stream: four bytes of length, big endian, then an `engine::codec` value.
+//! Values as length-prefixed frames on a byte stream: four bytes of length, big endian, then an `engine::base::codec` value.
 //! No I/O: bytes in, values out.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::codec::{self, DecodeError};
+use crate::engine::base::codec::{self, DecodeError};
 
 /// Bytes of the length prefix.
 pub const PREFIX_BYTES: usize = 4;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Violation, violated};
-use crate::engine::event::LEDGER_MAX;
-use crate::engine::state::{Ownership, PackageEntry};
+use crate::engine::model::state::{Ownership, PackageEntry};
+use crate::engine::reporting::event::LEDGER_MAX;
 use crate::engine::{NodeId, State};
 use crate::package::PackageName;
 
@@ -102,12 +102,10 @@ fn fencing(state: &State) -> Check {
         must(!over, || format!("'{package}' waits because of session {}, which is live", awaiting.session))?;
     }
     for node in state.added_fence_devices.keys() {
-        must(state.fence_devices.contains_key(node), || {
-            format!("node {node} has added fence devices but no first one")
-        })?;
+        must(state.has_fence_device(*node), || format!("node {node} has added fence devices but no first one"))?;
     }
     for node in state.power_off_times.keys() {
-        must(state.fence_devices.contains_key(node), || format!("node {node} has a timed power-off but no device"))?;
+        must(state.has_fence_device(*node), || format!("node {node} has a timed power-off but no device"))?;
     }
     let named = state.fence_devices.keys().chain(state.fencing.keys()).chain(state.fenced.keys());
     for node in named {
@@ -149,7 +147,7 @@ fn ledger(state: &State) -> Check {
 mod tests {
     use super::*;
     use crate::engine::apply::tests::{Log, p1};
-    use crate::engine::state::Session;
+    use crate::engine::model::state::Session;
     use crate::engine::{Nonce, SessionId, SetId, Token, WallMillis};
     use crate::package::Millis;
 

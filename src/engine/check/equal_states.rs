@@ -1,7 +1,8 @@
 //! I6: equal logs, equal states.
 
 use super::{Violation, violated};
-use crate::engine::{State, codec};
+use crate::engine::State;
+use crate::engine::base::codec;
 
 /// Checks I6 for two nodes' states; states of different prefixes of the log are not compared.
 ///

@@ -4,7 +4,7 @@ use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
 use super::{Changed, Outcome, RequestId, Txn};
-use crate::engine::codec;
+use crate::engine::base::codec;
 
 /// Maximum number of remembered requests. One that is repeated after this many others is executed again.
 pub const REQUESTS_MAX: usize = 65_536;

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::engine::LogIndex;
-use crate::engine::codec::{decode, encode};
+use crate::engine::base::codec::{decode, encode};
 
 fn key(text: &str) -> Key {
     Key::new(text).unwrap()

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{Rules, majority};
-use crate::engine::event::Timeline;
+use crate::engine::reporting::event::Timeline;
 use crate::engine::{Incarnation, NodeId, SessionId, State, VoterTime};
 use crate::package::Millis;
 
@@ -65,7 +65,7 @@ impl Collector {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::state::VoterLife;
+    use crate::engine::model::state::VoterLife;
     use crate::engine::{Nonce, SetId};
     use std::collections::BTreeSet;
 

@@ -149,7 +149,7 @@ pub fn may_add(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::state::{Session, VoterLife};
+    use crate::engine::model::state::{Session, VoterLife};
     use crate::engine::{Incarnation, Nonce, SessionId, SetId};
     use crate::package::Millis;
 

@@ -79,7 +79,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::engine::state::{Session, VoterLife};
+    use crate::engine::model::state::{Session, VoterLife};
     use crate::engine::{Incarnation, Nonce, SessionId};
 
     fn nodes(of: &[u64]) -> BTreeSet<NodeId> {

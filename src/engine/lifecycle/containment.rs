@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::owed_stop::OwedStop;
 use crate::engine::apply::clip;
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
 use crate::engine::{Feature, NodeId, State};
 use crate::package::kind::Guarantee;
 use crate::package::{PackageName, Resource, ResourceName};
@@ -108,7 +108,7 @@ impl State {
     /// The guarantee of the resource's kind, unless an inspection contradicts it.
     pub(crate) fn guarantee(&self, entry: &PackageEntry, resource: &Resource) -> Guarantee {
         let voids = |hazard: &Hazard| hazard.resource == resource.name && hazard.class != HazardClass::Warning;
-        if self.hazards(&entry.definition.name).any(|(_, hazard)| voids(hazard)) {
+        if self.hazards(entry.name()).any(|(_, hazard)| voids(hazard)) {
             Guarantee::Nothing
         } else {
             entry.definition.guarantee(resource)

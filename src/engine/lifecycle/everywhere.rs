@@ -4,10 +4,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::clip;
-use crate::engine::command::RESOURCES_MAX;
-use crate::engine::marker::Marker;
-use crate::engine::rollout::Target;
-use crate::engine::state::{Desired, PackageEntry, ResourceReport, ResourceState};
+use crate::engine::lifecycle::rollout::Target;
+use crate::engine::model::command::RESOURCES_MAX;
+use crate::engine::model::state::{Desired, PackageEntry, ResourceReport, ResourceState};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{NodeId, State, WallMillis};
 use crate::package::{Millis, On, Resource};
 
@@ -16,11 +16,14 @@ use crate::package::{Millis, On, Resource};
 #[serde(rename_all = "snake_case")]
 pub enum LocalHealth {
     /// Starting for the first time, so the health is not known yet.
-    Coming,
-    /// Healthy: all resources are up and stable.
-    Well,
-    /// Unhealthy: at least one resource is down or not yet stable.
-    Ill,
+    #[serde(rename = "coming")]
+    Starting,
+    /// All resources are up and stable.
+    #[serde(rename = "well")]
+    Healthy,
+    /// At least one resource is down or not yet stable.
+    #[serde(rename = "ill")]
+    Unhealthy,
 }
 
 /// A node's report on its every-node resources.
@@ -38,17 +41,18 @@ pub struct LocalReport {
 impl LocalReport {
     /// Keeps the first cause of a failure, instead of later errors from the stop.
     pub(crate) fn keeping_the_cause(self, before: Option<&Self>) -> Self {
-        let cause = before.filter(|before| before.condition == LocalHealth::Ill && self.condition == LocalHealth::Ill);
+        let cause = before
+            .filter(|before| before.condition == LocalHealth::Unhealthy && self.condition == LocalHealth::Unhealthy);
         Self { note: cause.map_or(self.note, |before| before.note.clone()), ..self }
     }
 
-    /// Merges a new report with the previous one and truncates its strings. Only the first start is `Coming`; a later
-    /// one counts as `Ill`.
+    /// Merges a new report with the previous one and truncates its strings. Only the first start is `Starting`; a later
+    /// one counts as `Unhealthy`.
     pub fn after(before: Option<&Self>, reported: &Self) -> Self {
         let condition = match (before.map(|report| report.condition), reported.condition) {
-            (None | Some(LocalHealth::Coming), condition) => condition,
-            (Some(_), LocalHealth::Coming) => LocalHealth::Ill,
-            (Some(_), condition @ (LocalHealth::Well | LocalHealth::Ill)) => condition,
+            (None | Some(LocalHealth::Starting), condition) => condition,
+            (Some(_), LocalHealth::Starting) => LocalHealth::Unhealthy,
+            (Some(_), condition @ (LocalHealth::Healthy | LocalHealth::Unhealthy)) => condition,
         };
         let resources = reported.resources.iter().take(RESOURCES_MAX);
         Self {
@@ -68,7 +72,7 @@ impl LocalReport {
 /// The health of the package's every-node resources on `node`; `None` if it has none.
 pub fn condition(entry: &PackageEntry, node: NodeId) -> Option<LocalHealth> {
     entry.definition.on(On::EveryNode).next()?;
-    Some(entry.every_node.get(&node).map_or(LocalHealth::Coming, |report| report.condition))
+    Some(entry.every_node.get(&node).map_or(LocalHealth::Starting, |report| report.condition))
 }
 
 /// The every-node resources on `node`. They count as stopping until a node that is up has confirmed a halt.
@@ -77,7 +81,7 @@ pub(crate) fn resources_on(state: &State, entry: &PackageEntry, node: NodeId) ->
         return report.resources.clone();
     }
     let is_awaited = entry.desired == Desired::Halted
-        && state.unconfirmed_halts.contains(&(entry.definition.name.clone(), node))
+        && state.unconfirmed_halts.contains(&(entry.name().clone(), node))
         && state.session_of(node).is_some();
     let stopping = |resource: &Resource| ResourceReport {
         name: resource.name.clone(),
@@ -90,21 +94,21 @@ pub(crate) fn resources_on(state: &State, entry: &PackageEntry, node: NodeId) ->
 /// Whether the every-node resources on `node` are down as planned: they are starting for the first time, or an update or restart has
 /// reached them. Their start timeout ends either, so this does not count as unhealthy.
 pub(crate) fn is_in_transition(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
-    let updated = state.rollout_progress(&entry.definition.name).and_then(|progress| progress.pending.first());
-    condition(entry, node) == Some(LocalHealth::Coming) || updated == Some(&Target::Node(node))
+    let updated = state.rollout_progress(entry.name()).and_then(|progress| progress.pending.first());
+    condition(entry, node) == Some(LocalHealth::Starting) || updated == Some(&Target::Node(node))
 }
 
 /// Whether an update or restart in progress has yet to replace the every-node resources on `node`.
 pub(crate) fn awaits_update(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
-    let progress = state.rollout_progress(&entry.definition.name);
+    let progress = state.rollout_progress(entry.name());
     progress.is_some_and(|progress| progress.pending.contains(&Target::Node(node)))
 }
 
 /// Why the every-node resources cannot serve clients on `node`, such as `haproxy ended with exit code 1`.
 pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
     match condition(entry, node)? {
-        LocalHealth::Well => None,
-        LocalHealth::Coming | LocalHealth::Ill => {
+        LocalHealth::Healthy => None,
+        LocalHealth::Starting | LocalHealth::Unhealthy => {
             let Some(report) = entry.every_node.get(&node) else {
                 return Some("the every-node resources have not reported their status yet".to_owned());
             };
@@ -135,12 +139,12 @@ mod tests {
     fn a_restart_counts_as_unhealthy_and_since_tracks_condition_changes() {
         let mut report = None;
         for (at, condition, is, since) in [
-            (1, LocalHealth::Coming, LocalHealth::Coming, 1),
-            (2, LocalHealth::Well, LocalHealth::Well, 2),
-            (3, LocalHealth::Well, LocalHealth::Well, 2),
-            (4, LocalHealth::Coming, LocalHealth::Ill, 4),
-            (5, LocalHealth::Ill, LocalHealth::Ill, 4),
-            (6, LocalHealth::Well, LocalHealth::Well, 6),
+            (1, LocalHealth::Starting, LocalHealth::Starting, 1),
+            (2, LocalHealth::Healthy, LocalHealth::Healthy, 2),
+            (3, LocalHealth::Healthy, LocalHealth::Healthy, 2),
+            (4, LocalHealth::Starting, LocalHealth::Unhealthy, 4),
+            (5, LocalHealth::Unhealthy, LocalHealth::Unhealthy, 4),
+            (6, LocalHealth::Healthy, LocalHealth::Healthy, 6),
         ] {
             let next = LocalReport::after(report.as_ref(), &reported(condition, at));
             assert_eq!((next.condition, next.since), (is, WallMillis(since)), "at {at}");

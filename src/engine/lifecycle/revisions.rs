@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::state::PackageEntry;
-use crate::engine::{LogIndex, WallMillis, codec};
+use crate::engine::base::codec;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Package, PackageName};
 
 /// The number of earlier definitions that are kept of each package.

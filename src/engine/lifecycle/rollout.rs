@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::dependencies::stops_first;
-use crate::engine::placement::{Barred, place};
-use crate::engine::state::{Eligibility, PackageEntry};
+use crate::engine::model::state::{Eligibility, PackageEntry};
+use crate::engine::scheduling::dependencies::stops_first;
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
 use crate::engine::{LogIndex, NodeId, State};
 use crate::package::text::unchanged_prefix;
 use crate::package::{NodeName, On, Package, PackageName, ResourceName};
@@ -130,12 +130,12 @@ pub(crate) fn definition<'s>(state: &'s State, entry: &'s PackageEntry, target: 
         // The first every-node resources of a package replace nothing, and start on all nodes at once.
         waiting.contains(&target) && (target == Target::Owner || progress.from.on(On::EveryNode).next().is_some())
     };
-    let progress = state.rollout_progress(&entry.definition.name).filter(is_behind);
+    let progress = state.rollout_progress(entry.name()).filter(is_behind);
     progress.map_or(&entry.definition, |progress| &progress.from)
 }
 
 pub(in crate::engine) fn stage(state: &State, entry: &PackageEntry, target: Target) -> Stage {
-    let Some(progress) = state.rollout_progress(&entry.definition.name) else { return Stage::Idle };
+    let Some(progress) = state.rollout_progress(entry.name()) else { return Stage::Idle };
     match progress.pending.iter().position(|pending| *pending == target) {
         None => return Stage::Idle,
         Some(0) if progress.is_stopped => return Stage::Start { id: progress.stage, watches: progress.undo.is_some() },
@@ -155,7 +155,7 @@ fn wait(state: &State, entry: &PackageEntry, target: Target) -> Wait {
         return Wait::Nothing;
     };
     let has_standby = || {
-        let placement = place(state, entry, &Barred::default()).answered_only();
+        let placement = place(state, entry, &ExcludedNodes::default()).answered_only();
         placement.candidates.iter().any(|candidate| candidate.node != owner.node)
     };
     match target {

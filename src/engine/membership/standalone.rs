@@ -14,11 +14,12 @@ use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::clip;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::fence::{FenceAction, Fencing};
+use crate::engine::apply::wording;
+use crate::engine::membership::fence::{FenceAction, Fencing};
+use crate::engine::model::state::{Cause, Cluster, DatagramKey, Node, State};
 use crate::engine::replication::Group;
-use crate::engine::state::{Cause, Cluster, DatagramKey, Node, State};
-use crate::engine::{ClusterId, LogIndex, NodeId, WallMillis, wording};
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::{ClusterId, LogIndex, NodeId, WallMillis};
 use crate::package::NodeName;
 
 /// How far the new cluster's log starts beyond the last known index of the old one. The gap exceeds the entries, and so
@@ -207,14 +208,14 @@ pub fn go_standalone(state: &State, me: NodeId, alone: Alone) -> Result<State, N
         ..State::default()
     };
     for group in state.packages.values().filter_map(|entry| Group::of(state, entry)) {
-        next.change_copy_history(&group.entry.definition.name, |history| *history = group.standalone_history());
+        next.change_copy_history(group.entry.name(), |history| *history = group.standalone_history());
     }
     // The retired secret is still on the nodes' disks.
     next.credentials.retired_secrets.clone_from(&state.credentials.retired_secrets);
     next.containment.values_mut().for_each(|entry| entry.reports.clear());
     disown(&mut next, state, wall);
     if fence {
-        let devices = standalone.formers.keys().filter(|id| state.fence_devices.contains_key(id));
+        let devices = standalone.formers.keys().filter(|id| state.has_fence_device(**id));
         let ordered =
             |id: &NodeId| (*id, Fencing { ordered: Some(FenceAction::Off), since: wall, ..Fencing::default() });
         next.fencing = devices.map(ordered).collect();

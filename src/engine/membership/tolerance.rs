@@ -76,7 +76,7 @@ impl<'a> Tolerance<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::state::{Ending, Session};
+    use crate::engine::model::state::{Ending, Session};
     use crate::engine::{Nonce, SessionId, SetId, WallMillis};
     use crate::package::Millis;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::dependencies::bases;
-use crate::engine::fence::turns::shortest_delay;
-use crate::engine::interfaces::DeadInterfaces;
-use crate::engine::placement::{Barred, Obstacle, place};
+use crate::engine::membership::fence::turns::shortest_delay;
+use crate::engine::model::state::{Desired, PackageEntry, Phase, Session, VoterLife};
+use crate::engine::network::interfaces::DeadInterfaces;
 use crate::engine::replication::Group;
-use crate::engine::state::{Desired, PackageEntry, Phase, Session, VoterLife};
+use crate::engine::scheduling::dependencies::bases;
+use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place};
 use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::Millis;
 use crate::package::kind::ReplicationMode;
@@ -125,7 +125,7 @@ impl State {
 
     /// Whether the node has released its packages, or is going down although a stop has failed.
     fn has_finished_stopping(&self, node: NodeId) -> bool {
-        let owned = self.packages.values().filter(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
+        let owned = self.packages.values().filter(|entry| entry.is_owned_by(node));
         let mut reports = owned.filter_map(|entry| entry.report.as_ref());
         self.is_idle(node)
             || (self.is_being_removed_or_stopping(node) && reports.any(|report| report.phase == Phase::Held))
@@ -169,7 +169,7 @@ impl State {
 
     /// Whether `node` would fence its peer without an operator.
     pub(crate) fn fences_automatically(&self, node: NodeId) -> bool {
-        let has_device = self.peer_of(node).is_some_and(|peer| self.fence_devices.contains_key(&peer));
+        let has_device = self.peer_of(node).is_some_and(|peer| self.has_fence_device(peer));
         has_device
             && self.two_node.fence_delay.is_some()
             && !self.coverage.is_on()
@@ -179,15 +179,15 @@ impl State {
     /// Whether powering off the peer costs no package, or lets `me` run or unblock one. `dead` and `has_lease` are local facts,
     /// which cannot reach the log without the peer.
     pub(crate) fn fencing_helps(&self, me: NodeId, peer: NodeId, dead: &DeadInterfaces, has_lease: bool) -> bool {
-        let runs_here = |entry: &PackageEntry| has_lease && entry.owner.as_ref().is_some_and(|owner| owner.node == me);
+        let runs_here = |entry: &PackageEntry| has_lease && entry.is_owned_by(me);
         let can_start = |entry: &PackageEntry| {
-            let placement = place(self, entry, &Barred::default());
+            let placement = place(self, entry, &ExcludedNodes::default());
             let mut obstacles = placement.ruled_out.iter().filter(|ruled| self.node_named(&ruled.name) == Some(me));
             // A leader overcomes both of these by itself.
             let is_temporary =
                 obstacles.any(|ruled| matches!(ruled.obstacle, Obstacle::Failed { .. } | Obstacle::NoSession));
             entry.desired == Desired::Running
-                && self.maintenance.of(&entry.definition.name).is_none()
+                && self.maintenance.of(entry.name()).is_none()
                 && dead.needed_by(&entry.definition).is_none()
                 && (is_temporary || placement.candidates.iter().any(|to| to.node == me))
         };

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::dependencies::dependents;
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::dependencies::dependents;
 use crate::engine::{Command, State};
 use crate::package::PackageName;
 
@@ -78,7 +78,7 @@ impl Changed {
             | Command::ReportRestarts { package, .. }
             | Command::ReportStop { package, .. }
             | Command::RunPackage { package, .. }
-            | Command::SayCondition { package, .. }
+            | Command::ReportLocalHealth { package, .. }
             | Command::StopPackage { package, .. } => self.add(package),
             // This is correct for any command, and only slower.
             _ => *self = Self::ALL,
@@ -99,8 +99,8 @@ impl Changed {
             related.add(package);
         }
         for (_, entry) in self.entries(state) {
-            let dependents = dependents(state, entry).into_iter().map(|dependent| &dependent.definition.name);
-            for package in dependents.chain(entry.definition.wishes.bases()) {
+            let dependents = dependents(state, entry).into_iter().map(|dependent| dependent.name());
+            for package in dependents.chain(entry.definition.constraints.bases()) {
                 related.add(package);
             }
         }

@@ -9,17 +9,17 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::Rejected;
-use crate::engine::containment::ContainmentReport;
-use crate::engine::event::{ResourceStep, Timeline};
-use crate::engine::everywhere::LocalReport;
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::access::operator::{ClientName, Grant};
 use crate::engine::kv;
-use crate::engine::maintenance::Scope;
-use crate::engine::operator::{ClientName, Grant};
-use crate::engine::reason::Reason;
-use crate::engine::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
-use crate::engine::two_node::FencingChoices;
+use crate::engine::lifecycle::containment::ContainmentReport;
+use crate::engine::lifecycle::everywhere::LocalReport;
+use crate::engine::membership::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
+use crate::engine::membership::two_node::FencingChoices;
+use crate::engine::model::state::{Cluster, DatagramKey, Phase, ResourceReport, Watchdog};
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::reporting::event::{ResourceStep, Timeline};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::maintenance::Scope;
 use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis};
 use crate::package::{Millis, NodeName, Package, PackageName};
 
@@ -252,19 +252,22 @@ pub enum Command {
         steps: Vec<ResourceStep>,
     },
     /// Reports the state of a node's watchdog, for `status` and the ledger only.
-    SayWatchdog {
+    #[serde(rename = "say_watchdog")]
+    ReportWatchdog {
         node: NodeId,
         /// `None` if no watchdog is configured.
         watchdog: Option<Watchdog>,
     },
     /// Reports a node's plain HTTP address, which is used only to redirect clients.
-    SayHttp {
+    #[serde(rename = "say_http")]
+    ReportHttp {
         node: NodeId,
         /// `None` if plain HTTP is disabled.
         address: Option<SocketAddr>,
     },
     /// Reports a node's dead interfaces and address conflicts.
-    SayInterfaces {
+    #[serde(rename = "say_interfaces")]
+    ReportInterfaces {
         node: NodeId,
         /// Empty if all interfaces work.
         dead: DeadInterfaces,
@@ -273,7 +276,8 @@ pub enum Command {
         contested: ContestedAddresses,
     },
     /// Reports the health of a package's every-node resources on one node.
-    SayCondition {
+    #[serde(rename = "say_condition")]
+    ReportLocalHealth {
         package: PackageName,
         node: NodeId,
         /// `None` if none of them runs there.
@@ -308,7 +312,8 @@ pub enum Command {
         change: crate::engine::replication::Change,
     },
     /// Announces or cancels a node's shutdown. During a shutdown its packages move away and it receives none.
-    SayEnding {
+    #[serde(rename = "say_ending")]
+    ReportShutdown {
         /// The announcement lasts at most as long as this session.
         session: SessionId,
         /// `false` cancels the shutdown.
@@ -330,7 +335,7 @@ pub enum Command {
         /// When maintenance ends, by the leader's wall clock. None needs level 8, and lasts until it is ended.
         until: Option<WallMillis>,
     },
-    /// Records the warning that maintenance has lasted for [`crate::engine::maintenance::LONG_AFTER`].
+    /// Records the warning that maintenance has lasted for [`crate::engine::scheduling::maintenance::LONG_AFTER`].
     WarnOfMaintenance { scope: Scope },
     /// Starts maintenance of every package, during which owners keep their packages running without quorum.
     BeginKeepRunning {
@@ -402,7 +407,8 @@ pub enum Command {
     /// After force-standalone, an operator confirms that no unlisted node of the old cluster is active.
     ConfirmUnlisted,
     /// An operator declares that the old cluster will not return, which ends standalone mode.
-    SayWhole,
+    #[serde(rename = "say_whole")]
+    EndStandalone,
     /// Admits a remote user.
     AdmitOperator {
         /// The name in the user's certificate.
@@ -423,28 +429,28 @@ pub enum Command {
         /// Its current or former owner.
         node: NodeId,
         /// None if nothing of the package remains there.
-        owed: Option<crate::engine::containment::OwedStop>,
+        owed: Option<crate::engine::lifecycle::containment::OwedStop>,
     },
     /// A node has probed the requirements of packages.
     ReportProbes {
         /// The probed node.
         node: NodeId,
         /// The changed results; none for a package that is no longer probed.
-        results: Vec<(PackageName, Option<crate::engine::placement::readiness::Probed>)>,
+        results: Vec<(PackageName, Option<crate::engine::scheduling::placement::readiness::Probed>)>,
     },
     /// A node has run the hooks for its new role in a package.
     ReportHooks {
         /// The package that has the hooks.
         package: PackageName,
         /// The node, its role and the outcome.
-        result: crate::engine::placement::hook_failures::HookResult,
+        result: crate::engine::scheduling::placement::hook_failures::HookResult,
     },
     /// A member has asked a running node's fence devices for its power status.
     ReportPowerTest {
         /// The running node.
         node: NodeId,
         /// The answers of its devices.
-        test: crate::engine::fence::PowerTest,
+        test: crate::engine::membership::fence::PowerTest,
     },
     /// A node of a pair that was on, but had no vote, has been powered off. A takeover records the time itself.
     ReportPowerOff {
@@ -458,7 +464,7 @@ pub enum Command {
         /// The reporting node.
         node: NodeId,
         /// Its observations.
-        report: crate::engine::peer_report::PeerReport,
+        report: crate::engine::membership::peer_report::PeerReport,
     },
     /// Like `MovePackage`, but other packages first give way on the target. The owner stops only when they have stopped.
     MoveDisplacing {
@@ -473,20 +479,20 @@ pub enum Command {
         displaced: Vec<(PackageName, Token)>,
     },
     /// Issues, cancels or replaces a credential.
-    ChangeCredentials(crate::engine::credentials::CredentialChange),
+    ChangeCredentials(crate::engine::access::credentials::CredentialChange),
     /// Replaces [`crate::engine::State::service_problems`].
     ReportService {
         /// The leader's current findings.
-        problems: crate::engine::outage::ServiceProblems,
+        problems: crate::engine::reporting::outage::ServiceProblems,
     },
     /// Records that a node has had no quorum, which dates the outages of that time.
-    ReportQuorumLoss { node: NodeId, loss: crate::engine::event::QuorumLoss },
+    ReportQuorumLoss { node: NodeId, loss: crate::engine::reporting::event::QuorumLoss },
     /// The time that the owner with this expired session had to stop the package is over.
     EndStopWait { package: PackageName, session: SessionId },
     /// Turns two-node mode on or off.
     SetTwoNode {
         on: bool,
-        /// Set for automatic takeovers; see [`crate::engine::two_node::TwoNode::fence_delay`].
+        /// Set for automatic takeovers; see [`crate::engine::membership::two_node::TwoNode::fence_delay`].
         fence_delay: Option<Millis>,
         #[serde(default, skip_serializing_if = "FencingChoices::is_default")]
         choices: FencingChoices,
@@ -494,10 +500,11 @@ pub enum Command {
     /// Outages have begun or ended. From level 6 on, this also ends the stages of planned reboots that have run out of time.
     ReportOutages {
         /// What the leader has detected.
-        changes: Vec<crate::engine::outage::OutageChange>,
+        changes: Vec<crate::engine::reporting::outage::OutageChange>,
     },
     /// Records the delivery of notifications to a target.
-    SayTold {
+    #[serde(rename = "say_told")]
+    ReportDelivery {
         /// The target's name in the configuration.
         target: String,
         /// The last log index that was handled.
@@ -544,11 +551,15 @@ pub enum Command {
     /// Reports whether a node would send notifications as the leader.
     ReportNotifier { node: NodeId, has_target: bool },
     /// Reports the owner's restarts in place, for `status` only.
-    ReportRestarts { package: PackageName, token: Token, report: crate::engine::recovery::RestartReport },
+    ReportRestarts { package: PackageName, token: Token, report: crate::engine::reporting::recovery::RestartReport },
     /// Replaces a node's warnings about the package's health checks, for `status` only.
-    ReportChecks { package: PackageName, node: NodeId, warnings: Vec<crate::engine::check_warning::CheckWarning> },
+    ReportChecks {
+        package: PackageName,
+        node: NodeId,
+        warnings: Vec<crate::engine::reporting::check_warning::CheckWarning>,
+    },
     /// Reports a node's configured `links` and its probes, which can confirm or remove its links.
-    ReportLinks { node: NodeId, report: crate::engine::links::LinkReport },
+    ReportLinks { node: NodeId, report: crate::engine::network::links::LinkReport },
 }
 
 /// The result of a command.

@@ -12,12 +12,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::reason::Reason;
 use crate::engine::replication::Change;
+use crate::engine::reporting::reason::Reason;
 use crate::engine::{Command, Profile, State};
 use crate::package::conflict::share_link_local;
 use crate::package::kind::Replicated;
-use crate::package::{Package, Question, Resource, Thing, uuid};
+use crate::package::{CheckMethod, Package, Resource, Thing, uuid};
 
 /// The feature level of a binary or a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -323,13 +323,13 @@ fn options_level(resource: &Resource) -> Level {
         || resource.options.ip.no_tickle
         || resource.options.force_unmount
         || resource.hooks().is_some()
-        || resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::HostCommand(_)))
+        || resource.check.as_ref().is_some_and(|check| matches!(check.question, CheckMethod::HostCommand(_)))
         || resource.options.verification != Default::default()
     {
         return Level::FOURTH;
     }
     let reads_files = resource.needs().iter().any(|(_, thing)| matches!(thing, Thing::Secret(_)));
-    let has_request = resource.check.as_ref().is_some_and(|check| matches!(check.question, Question::Request(_)));
+    let has_request = resource.check.as_ref().is_some_and(|check| matches!(check.question, CheckMethod::Request(_)));
     if reads_files || has_request {
         return Level::THIRD;
     }
@@ -348,8 +348,8 @@ fn definition_level(definition: &Package) -> Level {
     }
     let has_uuid = resources.iter().any(|resource| uuid::search(resources, resource).is_some());
     let search = if has_uuid { Level::FOURTH } else { Level::FIRST };
-    let wishes = if definition.wishes.is_default() { Level::FIRST } else { Level::SECOND };
-    definition.resources.iter().map(resource_level).max().unwrap_or_default().max(wishes).max(search)
+    let constraints = if definition.constraints.is_default() { Level::FIRST } else { Level::SECOND };
+    definition.resources.iter().map(resource_level).max().unwrap_or_default().max(constraints).max(search)
 }
 
 /// The level that a reason requires.
@@ -396,9 +396,9 @@ impl Command {
             Command::ChangeReplication { change: Change::Adopt { .. }, .. } => Level::SIXTH,
             Command::ReportPowerOff { .. } => Level::SEVENTH,
             Command::ReportNotifier { .. } => Level::SIXTH,
-            Command::ChangeCredentials(crate::engine::credentials::CredentialChange::RetireSecrets { .. }) => {
-                Level::SIXTH
-            }
+            Command::ChangeCredentials(crate::engine::access::credentials::CredentialChange::RetireSecrets {
+                ..
+            }) => Level::SIXTH,
             Command::ChangeReplication { change: Change::Demoted { .. }, .. } => Level::FIFTH,
             Command::ChangeReplication { change: Change::Resume { .. } | Change::Describe { .. }, .. } => Level::FOURTH,
             Command::ReportStop { .. } | Command::ReportProbes { .. } | Command::ReportService { .. } => Level::FOURTH,
@@ -407,16 +407,16 @@ impl Command {
             Command::SetTwoNode { .. } => Level::FOURTH,
             Command::BeginKeepRunning { .. } | Command::ReportKeepRunning { .. } => Level::THIRD,
             Command::SetProfile { profile: Profile::Fastest, .. } => Level::THIRD,
-            Command::SayInterfaces { .. }
-            | Command::SayCondition { .. }
-            | Command::SayEnding { .. }
+            Command::ReportInterfaces { .. }
+            | Command::ReportLocalHealth { .. }
+            | Command::ReportShutdown { .. }
             | Command::DrainNode { .. }
             | Command::UndrainNode { .. }
             | Command::BeginMaintenance { .. }
             | Command::EndMaintenance { .. }
             | Command::SetCapacities { .. }
             | Command::GiveWay { .. }
-            | Command::SayTold { .. }
+            | Command::ReportDelivery { .. }
             | Command::SetProfile { .. }
             | Command::Retime { .. } => Level::SECOND,
             Command::ReportContainment { .. } | Command::ReportReadiness { .. } => Level::THIRD,
@@ -449,8 +449,8 @@ impl Command {
             | Command::StopPackage { .. }
             | Command::Release { .. }
             | Command::Report { .. }
-            | Command::SayWatchdog { .. }
-            | Command::SayHttp { .. }
+            | Command::ReportWatchdog { .. }
+            | Command::ReportHttp { .. }
             | Command::SetFence { .. }
             | Command::DeleteFence { .. }
             | Command::OrderFence { .. }
@@ -458,7 +458,7 @@ impl Command {
             | Command::EndFence { .. }
             | Command::ConfirmFence { .. }
             | Command::ConfirmUnlisted
-            | Command::SayWhole
+            | Command::EndStandalone
             | Command::AdmitOperator { .. }
             | Command::RevokeOperator { .. }
             | Command::RotateKey
@@ -544,8 +544,8 @@ mod tests {
                 format!("name = \"p\"\nnodes = [\"n\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n{line}");
             let package = crate::package::parse("p", &text).unwrap();
             assert_eq!(definition_level(&package), level, "{line}");
-            let stored = crate::engine::codec::encode(&package);
-            assert_eq!(crate::engine::codec::decode::<Package>(&stored).unwrap(), package, "{line}");
+            let stored = crate::engine::base::codec::encode(&package);
+            assert_eq!(crate::engine::base::codec::decode::<Package>(&stored).unwrap(), package, "{line}");
         }
     }
 

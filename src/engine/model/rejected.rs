@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::engine::access::operator::ClientName;
 use crate::engine::kv;
-use crate::engine::operator::ClientName;
-use crate::engine::state::Desired;
+use crate::engine::model::state::Desired;
 use crate::engine::{LogIndex, NodeId, SessionId, SetId, Token};
 use crate::package::{NodeName, PackageName};
 

@@ -8,32 +8,33 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::check_warning::CheckWarning;
-use crate::engine::containment::{Containment, OwedStop};
-use crate::engine::credentials::CredentialRecords;
-use crate::engine::everywhere::LocalReport;
-use crate::engine::fence::{Awaiting, FenceDevice, Fencing, LeveledDevice};
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
-use crate::engine::keys::Rotation;
+use crate::engine::access::credentials::CredentialRecords;
+use crate::engine::access::keys::Rotation;
+use crate::engine::access::operator::{ClientName, Operator};
+use crate::engine::apply::wording;
 use crate::engine::kv::Tree;
 use crate::engine::lease::coverage::Coverage;
-use crate::engine::ledger::Ledger;
-use crate::engine::maintenance::{Directive, Maintenance};
-use crate::engine::notice::Told;
-use crate::engine::operator::{ClientName, Operator};
-use crate::engine::outage::{Outage, Reboot, ServiceProblems};
-use crate::engine::placement::readiness::Evidence;
-use crate::engine::reason::Reason;
-use crate::engine::recovery::Recovery;
+use crate::engine::lifecycle::containment::{Containment, OwedStop};
+use crate::engine::lifecycle::everywhere::LocalReport;
+use crate::engine::lifecycle::revisions::Revisions;
+use crate::engine::lifecycle::rollout::Rollout;
+use crate::engine::membership::fence::{Awaiting, FenceDevice, Fencing, LeveledDevice};
+use crate::engine::membership::standalone::Standalone;
+use crate::engine::membership::two_node::TwoNode;
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
 use crate::engine::replication::{CopyHistory, Details, Replication};
-use crate::engine::retry::Failures;
-use crate::engine::revisions::Revisions;
-use crate::engine::rollout::Rollout;
-use crate::engine::standalone::Standalone;
-use crate::engine::switchover::Switchovers;
-use crate::engine::two_node::TwoNode;
+use crate::engine::reporting::check_warning::CheckWarning;
+use crate::engine::reporting::ledger::Ledger;
+use crate::engine::reporting::notice::Delivery;
+use crate::engine::reporting::outage::{Outage, Reboot, ServiceProblems};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::reporting::recovery::Recovery;
+use crate::engine::scheduling::maintenance::{Directive, Maintenance};
+use crate::engine::scheduling::placement::readiness::Evidence;
+use crate::engine::scheduling::retry::Failures;
+use crate::engine::scheduling::switchover::Switchovers;
 use crate::engine::{
-    ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis, wording,
+    ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, WallMillis,
 };
 use crate::package::{Millis, NodeName, Package, PackageName, Resource, ResourceName};
 
@@ -93,10 +94,10 @@ pub struct State {
     pub power_off_times: BTreeMap<NodeId, Millis>,
     /// Each node's observations of the other members, from level 5 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub peer_reports: BTreeMap<NodeId, crate::engine::peer_report::PeerReport>,
+    pub peer_reports: BTreeMap<NodeId, crate::engine::membership::peer_report::PeerReport>,
     /// The configured `links` of each node that has any, and the results of its probes, from level 7 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub link_reports: BTreeMap<NodeId, crate::engine::links::LinkReport>,
+    pub link_reports: BTreeMap<NodeId, crate::engine::network::links::LinkReport>,
     /// Packages that get no owner until a node is fenced.
     #[serde(default)]
     pub awaiting: BTreeMap<PackageName, Awaiting>,
@@ -199,7 +200,7 @@ pub struct State {
     pub credentials: CredentialRecords,
     /// The delivery progress of each notification target.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub told: BTreeMap<String, Told>,
+    pub told: BTreeMap<String, Delivery>,
     /// The nodes that are rebooting after an announced shutdown, from level 6 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reboots: BTreeMap<NodeId, Reboot>,
@@ -215,7 +216,7 @@ pub struct State {
     /// The key/value tree.
     #[serde(default)]
     pub kv: Tree,
-    /// The newest events, oldest first, at most [`crate::engine::event::LEDGER_MAX`].
+    /// The newest events, oldest first, at most [`crate::engine::reporting::event::LEDGER_MAX`].
     pub events: Ledger,
 }
 
@@ -271,7 +272,7 @@ impl State {
     /// Whether the node owns no package and none awaits its fencing. For a node that is being removed this stays true,
     /// because it receives no packages.
     pub fn is_idle(&self, node: NodeId) -> bool {
-        let owns = self.packages.values().any(|entry| entry.owner.as_ref().is_some_and(|owner| owner.node == node));
+        let owns = self.packages.values().any(|entry| entry.is_owned_by(node));
         !owns && self.waiting_for(node).is_empty()
     }
 
@@ -284,7 +285,7 @@ impl State {
     #[must_use]
     pub fn with_members(&self, definition: &Package) -> Package {
         let mut whole = definition.clone();
-        if whole.wishes.all_nodes {
+        if whole.constraints.all_nodes {
             whole.nodes = self.nodes.values().filter(|node| !node.witness).map(|node| node.name.clone()).collect();
         }
         whole
@@ -477,6 +478,21 @@ pub struct PackageEntry {
     /// Each node's report on the every-node resources, from level 2 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub every_node: BTreeMap<NodeId, LocalReport>,
+}
+
+impl PackageEntry {
+    pub fn name(&self) -> &PackageName {
+        &self.definition.name
+    }
+
+    pub fn is_owned_by(&self, node: NodeId) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.node == node)
+    }
+
+    /// Whether the owner reports the phase `Running`. `engine::reporting::serving` says whether clients are served.
+    pub fn is_running(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
+    }
 }
 
 /// The start time and reason of a condition. It is stored with its subject, because the ledger drops old events.

@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::engine::Level;
 use crate::engine::apply::clip;
-use crate::engine::marker::Marker;
-use crate::engine::{Level, wording};
+use crate::engine::apply::wording;
+use crate::engine::reporting::marker::Marker;
 use crate::package::{NodeName, Package};
 
 /// Maximum number of interfaces, and of addresses, stored per node.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::engine::backoff::Backoff;
-use crate::engine::marker::Marker;
-use crate::engine::state::PackageEntry;
+use crate::engine::base::backoff::Backoff;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{Feature, SessionId, State, VoterTime};
-use crate::package::{Finding, Package, PackageName};
+use crate::package::{NodeProblem, Package, PackageName};
 
 /// Some routers compare MEDs as signed numbers.
 const METRIC_MAX: u32 = i32::MAX.unsigned_abs();
@@ -32,7 +32,7 @@ pub(crate) fn route_metric(state: &State, package: &PackageName) -> u32 {
 /// Routes that cover a member. The guard drops their traffic when the lease expires, so the node could never get another.
 ///
 /// A default route is harmless: with its high metric, it displaces none of the routes over which the members communicate.
-pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<Finding> {
+pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<NodeProblem> {
     let mut findings = Vec::new();
     for resource in &package.resources {
         let routes = resource.options.ip.routes.iter();
@@ -40,7 +40,7 @@ pub(crate) fn routes_to_members(state: &State, package: &Package) -> Vec<Finding
             let covered = state.nodes.values().find(|node| {
                 std::iter::once(&node.address).chain(&node.links).any(|address| route.to.contains(&address.ip()))
             });
-            findings.extend(covered.map(|node| Finding {
+            findings.extend(covered.map(|node| NodeProblem {
                 resource: resource.name.clone(),
                 key: "routes".to_owned(),
                 what: format!("the route to {} covers node {}, so it could block cluster traffic", route.to, node.name),

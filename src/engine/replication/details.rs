@@ -110,7 +110,7 @@ impl<'s> Group<'s> {
     }
 
     pub(crate) fn details(self, node: NodeId) -> Option<&'s Details> {
-        self.state.copy_details.get(&self.entry.definition.name)?.get(&node)
+        self.state.copy_details.get(self.entry.name())?.get(&node)
     }
 
     pub(super) fn primary_details(self) -> Option<&'s Details> {

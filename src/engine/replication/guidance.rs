@@ -95,7 +95,7 @@ impl Group<'_> {
     }
 
     fn is_in_maintenance(self) -> bool {
-        self.state.maintenance.of(&self.entry.definition.name).is_some()
+        self.state.maintenance.of(self.entry.name()).is_some()
     }
 
     fn has_standby(self, me: NodeId) -> bool {

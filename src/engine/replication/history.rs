@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{CopyId, Group, StreamEnd};
-use crate::engine::placement::{accepts, eligible, no_link, no_ping};
-use crate::engine::reason::Reason;
-use crate::engine::retry::is_over;
-use crate::engine::state::{Ownership, Phase};
-use crate::engine::supervisor::reason_to_stop;
+use crate::engine::lifecycle::supervisor::reason_to_stop;
+use crate::engine::model::state::{Ownership, Phase};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::placement::{accepts, eligible, no_link, no_ping};
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Feature, NodeId, State, WallMillis};
 use crate::package::kind::ReplicationMode;
 use crate::package::{Millis, NodeName, PackageName};
@@ -114,7 +114,7 @@ impl State {
 
 impl<'s> Group<'s> {
     pub(crate) fn history(self) -> &'s CopyHistory {
-        self.state.copy_history.get(&self.entry.definition.name).unwrap_or(&NO_HISTORY)
+        self.state.copy_history.get(self.entry.name()).unwrap_or(&NO_HISTORY)
     }
 
     /// The history that a standalone cluster starts with. It has no record of the copies themselves.
@@ -238,7 +238,7 @@ impl<'s> Group<'s> {
     /// Why no copy starts after a halt. A start would fork the data, so that adopting the outside writes would lose others (R16).
     pub(super) fn conflict(self) -> Option<String> {
         let node = self.listed().find(|node| self.history().conflicts.contains(node))?;
-        let package = &self.entry.definition.name;
+        let package = self.entry.name();
         let name = self.state.name_of(node);
         Some(format!(
             "the copy on {name} has commits that were made outside pkgctl; adopt it with `pkgctl replica seed {package} \

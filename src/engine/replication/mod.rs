@@ -53,9 +53,10 @@ pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, Stre
 pub(crate) use self::view::replicas;
 pub use self::view::{ReplicaStatus, ReplicaView};
 pub use self::warnings::Warning;
-use super::state::{DatagramKey, Eligibility, PackageEntry};
 use super::{LogIndex, NodeId, State, Token};
 use crate::engine::Feature;
+use crate::engine::model::state::{DatagramKey, Eligibility, PackageEntry};
+use crate::package::PackageName;
 use crate::package::kind::ReplicationMode;
 use crate::package::kind::{Capabilities, Replicated};
 
@@ -212,11 +213,23 @@ static UNSEEDED: Replication = Replication {
     reports: BTreeMap::new(),
 };
 
+impl State {
+    /// Whether a copy of the package's replicated resource has ever been promoted.
+    pub(crate) fn has_served(&self, package: &PackageName) -> bool {
+        self.replication.get(package).is_some_and(|stored| stored.claim.is_some())
+    }
+
+    /// The revision that a change of the package's in-sync set must name.
+    pub(crate) fn replication_revision(&self, package: &PackageName) -> Option<LogIndex> {
+        self.replication.get(package).map(|stored| stored.revision)
+    }
+}
+
 impl<'s> Group<'s> {
     /// None if the package has no replicated resource.
     pub(crate) fn of(state: &'s State, entry: &'s PackageEntry) -> Option<Self> {
         let (_, service) = entry.definition.replicated()?;
-        let stored = state.replication.get(&entry.definition.name).unwrap_or(&UNSEEDED);
+        let stored = state.replication.get(entry.name()).unwrap_or(&UNSEEDED);
         Some(Self { state, entry, stored, service, capabilities: service.capabilities() })
     }
 
@@ -290,7 +303,7 @@ impl<'s> Group<'s> {
 
     /// Why a node with this content must not be promoted (R1, R2). The text follows the node's name.
     pub(crate) fn refusal(self, node: NodeId, content: Content) -> Option<String> {
-        let package = &self.entry.definition.name;
+        let package = self.entry.name();
         let why = match (self.copy(node).state, self.capabilities.mode) {
             _ if !self.is_seeded() => return Some(format!("waits for `pkgctl replica seed {package}`")),
             _ if self.is_follower(node) && self.in_sync().any(|other| !self.is_follower(other)) => {
@@ -353,7 +366,7 @@ impl<'s> Group<'s> {
 
     /// Why the package cannot start until an operator acts or a node returns.
     pub(crate) fn wait(self) -> Option<String> {
-        let package = &self.entry.definition.name;
+        let package = self.entry.name();
         let seed = format!("pkgctl replica seed {package} --from NODE");
         if !self.is_seeded() {
             if self.capabilities.manages_files && self.lacks_nodes() && self.is_new() {

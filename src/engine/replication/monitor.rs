@@ -9,7 +9,7 @@ use super::{
     UNKNOWN_POSITION,
 };
 use crate::engine::apply::clip;
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 use crate::engine::{Command, Feature, NodeId, State, VoterTime};
 use crate::package::PackageName;
 use crate::package::kind::ReplicationMode;
@@ -273,7 +273,7 @@ impl Monitor {
         if seen.needs_rebuild {
             let is_allowed = !group.is_foreign(me, seen.content)
                 && !group.is_being_adopted(me)
-                && group.state.maintenance.of(&group.entry.definition.name).is_none();
+                && group.state.maintenance.of(group.entry.name()).is_none();
             return is_allowed.then_some(Change::Rebuild { node: me, replace: false });
         }
         let is_pausing = self.membership.is_some_and(|(at, claim)| claim == primary && now.since(at) < self.join_pause);

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::{Binding, CopyId, Group, Password, Rebuild, Role, SyncState};
-use crate::engine::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
 use crate::engine::{LogIndex, NodeId, State};
 use crate::package::kind::ReplicationMode;
 use crate::package::{NodeName, PackageName};
@@ -149,7 +149,9 @@ impl Group<'_> {
         let is_promoting =
             self.primary().is_some_and(|claim| claim.node != me && self.reported_role(claim.node) == Role::Replica);
         let can_take_over = |node: NodeId| {
-            self.is_up(node) && condition(self.entry, node) == Some(LocalHealth::Well) && self.obstacle(node).is_none()
+            self.is_up(node)
+                && condition(self.entry, node) == Some(LocalHealth::Healthy)
+                && self.obstacle(node).is_none()
         };
         needs_successor || is_promoting || self.members().any(|node| self.may_follow(node, me) && can_take_over(node))
     }

@@ -155,7 +155,7 @@ pub(crate) fn replicas(state: &State) -> Vec<ReplicaView> {
 
 impl Group<'_> {
     pub(crate) fn view(self, id: NodeId) -> Option<ReplicaView> {
-        let package = self.entry.definition.name.clone();
+        let package = self.entry.name().clone();
         let node = self.state.nodes.get(&id)?.name.clone();
         let copy = self.copy(id);
         let content = self.content(id);

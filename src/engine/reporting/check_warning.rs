@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::clip;
-use crate::engine::command::RESOURCES_MAX;
-use crate::engine::state::PackageEntry;
+use crate::engine::model::command::RESOURCES_MAX;
+use crate::engine::model::state::PackageEntry;
 use crate::engine::{NodeId, State, Token};
 use crate::package::{PackageName, ResourceName};
 
@@ -68,7 +68,7 @@ impl State {
     /// The warnings about the package's running resources.
     pub(crate) fn current_check_warnings(&self, entry: &PackageEntry) -> Vec<(NodeId, &CheckWarning)> {
         let mut current = Vec::new();
-        for (node, warnings) in self.check_warnings.get(&entry.definition.name).into_iter().flatten() {
+        for (node, warnings) in self.check_warnings.get(entry.name()).into_iter().flatten() {
             current.extend(warnings.iter().filter(|it| it.is_current(entry, *node)).map(|warning| (*node, warning)));
         }
         current

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::event_kind::EventKind;
-use crate::engine::marker::{Author, Marker, forced_stop, is_planned_restart_on, is_recovery};
-use crate::engine::reason::Reason;
+use crate::engine::reporting::marker::{Author, Marker, forced_stop, is_planned_restart_on, is_recovery};
+use crate::engine::reporting::reason::Reason;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
-/// Maximum number of events in the state. [`crate::engine::ledger`] says which ones are evicted.
+/// Maximum number of events in the state. [`crate::engine::reporting::ledger`] says which ones are evicted.
 pub const LEDGER_MAX: usize = 1000;
 /// Maximum length of a string in the state; longer ones are truncated.
 pub const TEXT_MAX_BYTES: usize = 500;

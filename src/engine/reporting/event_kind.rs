@@ -2,7 +2,7 @@
 //!
 //! The ledger stores a kind as its word, so a word must never change.
 
-use crate::engine::notice::Severity;
+use crate::engine::reporting::notice::Severity;
 
 /// What an alert is about. Events with the same subject belong to the same incident of an alerting service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use self::expiry::Expiries;
 use self::quorum::QuorumLosses;
 pub use self::record::{Incident, IncidentKind, IncidentOutcome, IncidentPhase, PhaseKind};
 use self::tracker::PackageTracker;
-use crate::engine::event::{Event, EventKind};
+use crate::engine::reporting::event::{Event, EventKind};
 use crate::package::PackageName;
 
 /// Once there is quorum, the session of a keeper that has restarted ends within this time.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::engine::event::{Event, Gap, LEDGER_MAX};
+use crate::engine::reporting::event::{Event, Gap, LEDGER_MAX};
 use crate::engine::{Feature, Level, LogIndex, WallMillis};
 use crate::package::PackageName;
 
@@ -152,7 +152,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::engine::codec::{decode, encode};
+    use crate::engine::base::codec::{decode, encode};
 
     fn event(index: u64, subject: u64) -> Event {
         let package = (subject > 0).then(|| PackageName::new(format!("p{subject}")).unwrap());

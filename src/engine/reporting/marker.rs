@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::engine::wording;
+use crate::engine::apply::wording;
 use crate::package::NodeName;
 
 /// A fact that is identified by the start of a stored text.

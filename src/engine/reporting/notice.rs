@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::alert::{Alert, own_report};
 pub(crate) use self::outbox::Outbox;
 pub use super::event_kind::EVENTS;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::marker::Marker;
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 
@@ -198,7 +198,7 @@ fn summary(notices: &[&Notice]) -> Option<Notice> {
 
 /// The delivery progress of one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct Delivery {
     /// The last log index that was handled.
     pub up_to: LogIndex,
     /// Set while deliveries keep failing.

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 pub use self::reboot::Reboot;
 pub(crate) use self::service::ServiceDetector;
 pub use self::service::ServiceProblems;
-use crate::engine::everywhere::{LocalHealth, is_in_transition};
-use crate::engine::planner::Note;
+use crate::engine::lifecycle::everywhere::{LocalHealth, is_in_transition};
+use crate::engine::model::state::{Desired, PackageEntry};
 use crate::engine::replication::Group;
-use crate::engine::serving::Service;
-use crate::engine::state::{Desired, PackageEntry};
-use crate::engine::view::explained_view;
+use crate::engine::reporting::serving::Service;
+use crate::engine::reporting::view::explained_view;
+use crate::engine::scheduling::planner::Note;
 use crate::engine::{NodeId, State};
 use crate::package::{NodeName, PackageName};
 
@@ -105,7 +105,7 @@ impl OutageDetector {
 
 /// The parts of a package that are not known to be in service.
 fn conditions(state: &State, entry: &PackageEntry, notes: &[Note]) -> Vec<(Outage, Condition)> {
-    let package = &entry.definition.name;
+    let package = entry.name();
     if entry.desired != Desired::Running {
         return Vec::new();
     }
@@ -123,16 +123,16 @@ fn conditions(state: &State, entry: &PackageEntry, notes: &[Note]) -> Vec<(Outag
     for node in &entry.definition.nodes {
         let Some(id) = state.node_named(node) else { continue };
         let condition = match entry.every_node.get(&id).map(|report| (report.condition, &report.note)) {
-            Some((LocalHealth::Ill, note)) => {
+            Some((LocalHealth::Unhealthy, note)) => {
                 down(format!("the every-node resources on {node} are down: {note}"), is_in_transition(state, entry, id))
             }
             _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, false),
             // A failover makes the other copies stale, so it must not count as their recovery.
             _ if Group::of(state, entry).is_some_and(|group| group.primary().is_none()) => Condition::Unknown,
-            Some((LocalHealth::Coming, _)) => Condition::Unknown,
+            Some((LocalHealth::Starting, _)) => Condition::Unknown,
             // A node's report is dropped with its session.
             None if state.session_of(id).is_none() => Condition::Unknown,
-            Some((LocalHealth::Well, _)) | None => continue,
+            Some((LocalHealth::Healthy, _)) | None => continue,
         };
         all.push((Outage { package: package.clone(), node: Some(node.clone()) }, condition));
     }

@@ -88,7 +88,7 @@ fn lines_of_entry(time: Option<WallMillis>, entry: &[u8]) -> impl Iterator<Item 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::log_times::{Stretch, timed_lines};
+    use crate::engine::reporting::log_times::{Stretch, timed_lines};
 
     fn merged(log: &str, times: &[Stretch], journal: &[String], may_continue_line: bool) -> String {
         let lines = merge(&timed_lines(log.as_bytes(), times), journal, may_continue_line);

@@ -8,8 +8,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::clip;
-use crate::engine::marker::Marker;
-use crate::engine::placement::Obstacle;
+use crate::engine::reporting::marker::Marker;
+use crate::engine::scheduling::placement::Obstacle;
 use crate::package::{NodeName, PackageName, Preference};
 
 /// The reason for a decision. `owner` is the previous owner, and `next` the new one.
@@ -224,7 +224,7 @@ impl From<&str> for Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::codec::{decode, encode};
+    use crate::engine::base::codec::{decode, encode};
 
     #[test]
     fn free_text_is_stored_as_a_plain_string_and_all_reasons_round_trip() {

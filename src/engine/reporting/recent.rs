@@ -7,8 +7,8 @@ use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::engine::event::{Event, Gap};
-use crate::engine::ledger::Ledger;
+use crate::engine::reporting::event::{Event, Gap};
+use crate::engine::reporting::ledger::Ledger;
 use crate::engine::{LogIndex, State, WallMillis};
 
 /// Archived events stay this long, so that a reader that keeps up never needs the disk.
@@ -118,7 +118,7 @@ impl HistoryEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::event::{EventKind, LEDGER_MAX};
+    use crate::engine::reporting::event::{EventKind, LEDGER_MAX};
 
     /// An entry with that many events, one second after the previous one.
     fn entry(index: u64, count: usize) -> Vec<Event> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::state::{Cause, PackageEntry};
+use crate::engine::model::state::{Cause, PackageEntry};
 use crate::engine::{Feature, State, WallMillis};
 use crate::package::{NodeName, PackageName, ResourceName};
 
@@ -63,19 +63,19 @@ pub(crate) struct PendingKill {
 impl State {
     /// The failure from which the package has not recovered yet.
     pub(crate) fn failure(&self, entry: &PackageEntry) -> Option<&Cause> {
-        self.recoveries.get(&entry.definition.name)?.failure.as_ref()
+        self.recoveries.get(entry.name())?.failure.as_ref()
     }
 
     /// The current owner's report on restarts in place.
     pub(crate) fn restarts(&self, entry: &PackageEntry) -> Option<&RestartReport> {
         entry.owner.as_ref()?;
-        Some(&self.recoveries.get(&entry.definition.name)?.restarts)
+        Some(&self.recoveries.get(entry.name())?.restarts)
     }
 
     /// The package's last failure on a node, unless `pkgctl run` has cleared it. One from before level 7 counts as a failed start.
     pub(crate) fn past_failure(&self, entry: &PackageEntry, node: &NodeName) -> Option<PastFailure> {
         entry.failures.get(node)?;
-        let known = self.recoveries.get(&entry.definition.name).and_then(|recovery| recovery.failed_nodes.get(node));
+        let known = self.recoveries.get(entry.name()).and_then(|recovery| recovery.failed_nodes.get(node));
         Some(known.copied().unwrap_or(PastFailure::StartFailed))
     }
 

@@ -2,7 +2,7 @@
 
 use futures::stream::BoxStream;
 
-use crate::engine::event::Event;
+use crate::engine::reporting::event::Event;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::PackageName;
 

@@ -1,11 +1,11 @@
 //! Decides whether a package serves its clients. `status`, the Nagios plugin, the metrics, the notifications of outages, `doctor`
 //! and the web UI all report this verdict, and quote [`PackageView::headline`] as its cause. It never stops or moves a package.
 
-use crate::engine::dependencies::bases;
-use crate::engine::everywhere::{LocalHealth, LocalReport, is_in_transition, resources_on};
-use crate::engine::marker::Marker;
-use crate::engine::state::{Desired, Ownership, PackageEntry, ResourceState};
-use crate::engine::view::{PackageView, StateWord, access_problem, package_view};
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport, is_in_transition, resources_on};
+use crate::engine::model::state::{Desired, Ownership, PackageEntry, ResourceState};
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::view::{PackageView, StateWord, access_problem, package_view};
+use crate::engine::scheduling::dependencies::bases;
 use crate::engine::{Feature, State};
 use crate::package::On;
 
@@ -59,7 +59,7 @@ impl Service {
         let is_served = match (view.desired, view.state) {
             (Desired::Halted, _) | (Desired::Running, StateWord::Halted) => return Self::NotWanted,
             // `unreached` covers the every-node resources.
-            (Desired::Running, StateWord::Running) => are_up(On::Owner) && !view.unreached,
+            (Desired::Running, StateWord::Running) => are_up(On::Owner) && !view.cannot_serve,
             // Once all resources are up, only the minimum uptime remains.
             (Desired::Running, StateWord::Starting) => {
                 view.owner.is_some() && are_up(On::Owner) && are_up(On::EveryNode)
@@ -87,7 +87,7 @@ impl Service {
 
 /// Whether the package is down for planned work of its own, or waits for that of a dependency.
 fn is_planned(state: &State, entry: &PackageEntry, word: StateWord) -> bool {
-    if has_failed(state, entry) || state.maintenance.of(&entry.definition.name).is_some() {
+    if has_failed(state, entry) || state.maintenance.of(entry.name()).is_some() {
         return false;
     }
     let bases = bases(state, entry);
@@ -95,7 +95,7 @@ fn is_planned(state: &State, entry: &PackageEntry, word: StateWord) -> bool {
         return false;
     }
     let is_base_changing = |base: &&PackageEntry| {
-        let view = package_view(state, &base.definition.name);
+        let view = package_view(state, base.name());
         !has_failed(state, base) && view.is_some_and(|view| is_changing(state, base, view.state))
     };
     is_changing(state, entry, word) || (entry.owner.is_none() && bases.iter().any(is_base_changing))
@@ -107,7 +107,7 @@ fn has_failed(state: &State, entry: &PackageEntry) -> bool {
 
 /// Whether a start, stop, switchover or update is in progress.
 fn is_changing(state: &State, entry: &PackageEntry, word: StateWord) -> bool {
-    let is_starting = |report: &LocalReport| report.condition == LocalHealth::Coming;
+    let is_starting = |report: &LocalReport| report.condition == LocalHealth::Starting;
     match (word, &entry.owner) {
         (StateWord::Starting | StateWord::Stopping, Some(_)) => true,
         (StateWord::Moving, Some(owner)) => owner.moving_to.as_ref().is_some_and(|to| !to.why.is_failover()),
@@ -135,6 +135,6 @@ fn is_restarted_on_purpose(state: &State, entry: &PackageEntry, owner: &Ownershi
         // A failure would have been recorded.
         return down.next().is_some();
     }
-    let is_updated = state.rollout_progress(&entry.definition.name).is_some();
+    let is_updated = state.rollout_progress(entry.name()).is_some();
     down.any(|resource| is_updated || Marker::PackageUpgrade.marks(&resource.detail))
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::engine::State;
-use crate::engine::dependencies::colocated_bases;
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::readiness::verdict;
-use crate::engine::placement::{Barred, Obstacle, place_among};
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::dependencies::colocated_bases;
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::readiness::verdict;
+use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place_among};
 use crate::package::NodeName;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) enum Standby {
 pub(crate) fn standbys<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
 ) -> BTreeMap<NodeName, Standby> {
     let mut all = BTreeMap::new();

@@ -15,11 +15,12 @@ use self::nodes::node_view;
 pub(in crate::engine) use self::problems::access_problem;
 use self::problems::is_still_serving;
 pub(crate) use self::problems::unserved;
-use crate::engine::placement::{Barred, place};
-use crate::engine::planner::Note;
-use crate::engine::serving::Service;
-use crate::engine::state::{Desired, PackageEntry, ResourceReport, ResourceState};
-use crate::engine::{LogIndex, State, Token, WallMillis, dependencies};
+use crate::engine::model::state::{Desired, PackageEntry, ResourceReport, ResourceState};
+use crate::engine::reporting::serving::Service;
+use crate::engine::scheduling::dependencies;
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::planner::Note;
+use crate::engine::{LogIndex, State, Token, WallMillis};
 use crate::package::{NodeName, On, PackageName, Resource};
 
 /// The summary state of a package.
@@ -77,8 +78,8 @@ pub struct PackageView {
     /// Why it is in this state.
     pub reason: String,
     /// The package runs but cannot serve clients, for example while a resource is restarted; `reason` has the cause.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unreached: bool,
+    #[serde(rename = "unreached", default, skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_serve: bool,
     /// The package is `moving` or `stopping`, but its owner has not begun to stop it, and serves clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub still_serving: bool,
@@ -175,7 +176,7 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
         token: owner.map(|owner| owner.token),
         since,
         reason,
-        unreached: word == StateWord::Running && owner.is_some_and(|owner| unserved(state, entry, owner).is_some()),
+        cannot_serve: word == StateWord::Running && owner.is_some_and(|owner| unserved(state, entry, owner).is_some()),
         still_serving: matches!(word, StateWord::Moving | StateWord::Stopping)
             && owner.is_some_and(|owner| is_still_serving(state, entry, owner)),
         resources: entry.definition.resources.iter().map(|resource| resource_view(state, entry, resource)).collect(),
@@ -192,7 +193,7 @@ pub(crate) fn explained_view(state: &State, name: &PackageName, notes: &[Note]) 
     let awaits_owner =
         view.state == StateWord::FailingOver || (view.state == StateWord::Starting && view.owner.is_none());
     match notes.iter().find(|note| note.package == *name) {
-        Some(note) if view.unreached => view.reason = format!("{}; {}", view.reason, note.why),
+        Some(note) if view.cannot_serve => view.reason = format!("{}; {}", view.reason, note.why),
         Some(note) if awaits_owner => view.reason.clone_from(&note.why),
         None if awaits_owner => view.reason = no_candidate(state, entry).unwrap_or(view.reason),
         Some(_) | None => {}
@@ -207,15 +208,15 @@ pub(crate) fn explained_view(state: &State, name: &PackageName, notes: &[Note]) 
 
 /// Why no node can take the package, unless it waits for something else anyway.
 fn no_candidate(state: &State, entry: &PackageEntry) -> Option<String> {
-    let name = &entry.definition.name;
+    let name = entry.name();
     let has_other_wait = state.standalone_wait().is_some()
         || state.fence_wait(name).is_some()
-        || dependencies::lack(state, entry).is_some()
+        || dependencies::unmet_dependency(state, entry).is_some()
         || state.maintenance.of(name).is_some();
     if has_other_wait {
         return None;
     }
-    let placement = place(state, entry, &Barred::default());
+    let placement = place(state, entry, &ExcludedNodes::default());
     placement.candidates.is_empty().then(|| placement.nobody(entry))
 }
 
@@ -227,7 +228,7 @@ fn resource_view(state: &State, entry: &PackageEntry, resource: &Resource) -> Re
         }
     };
     let status = reports.and_then(|reports| reports.iter().find(|status| status.name == resource.name));
-    let hazards = state.hazards(&entry.definition.name).filter(|(_, hazard)| hazard.resource == resource.name);
+    let hazards = state.hazards(entry.name()).filter(|(_, hazard)| hazard.resource == resource.name);
     let hazards = hazards.map(|(node, hazard)| format!("on {}, {}", state.name_of(node), hazard.message));
     let reported = status.map(|status| status.detail.clone()).filter(|detail| !detail.is_empty());
     ResourceView {

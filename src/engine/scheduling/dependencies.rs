@@ -3,21 +3,21 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::{eligible, unreached};
-use crate::engine::state::{Desired, PackageEntry, Phase, State};
-use crate::engine::supervisor::{reason_to_leave, reason_to_stop};
+use crate::engine::lifecycle::supervisor::{reason_to_leave, reason_to_stop};
+use crate::engine::model::state::{Desired, PackageEntry, Phase, State};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::{cannot_serve, eligible};
 use crate::engine::{NodeId, SessionId};
 use crate::package::PackageName;
 
 /// The package's direct and indirect dependencies, nearest first and without duplicates.
 pub fn bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
-    reach(state, entry, |entry| entry.definition.wishes.bases().collect())
+    reach(state, entry, |entry| entry.definition.constraints.bases().collect())
 }
 
 /// The packages that it must run `with`, directly or indirectly, the nearest first.
 pub(crate) fn colocated_bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
-    reach(state, entry, |entry| entry.definition.wishes.with.iter().collect())
+    reach(state, entry, |entry| entry.definition.constraints.with.iter().collect())
 }
 
 /// The package's direct and indirect dependents, nearest first and without duplicates.
@@ -34,7 +34,7 @@ fn reach<'s>(
     if next(entry).is_empty() {
         return Vec::new();
     }
-    let mut known = BTreeSet::from([&entry.definition.name]);
+    let mut known = BTreeSet::from([entry.name()]);
     let mut found = Vec::new();
     let mut at = 0;
     let mut from = entry;
@@ -53,7 +53,7 @@ fn reach<'s>(
 }
 
 /// Describes the unmet dependency that prevents the package from running, if any.
-pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
+pub fn unmet_dependency(state: &State, entry: &PackageEntry) -> Option<String> {
     let needed = bases(state, entry);
     let of = |base: &&PackageEntry| {
         Some(format!("it depends on '{}', which {}", base.definition.name, why_unavailable(state, base)?))
@@ -69,7 +69,7 @@ pub fn lack(state: &State, entry: &PackageEntry) -> Option<String> {
 /// Assignments before the current revision are ignored, because the dependency may not have been declared then.
 fn restarted_base<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let owner = entry.owner.as_ref()?;
-    if state.maintenance.of(&entry.definition.name).is_some() {
+    if state.maintenance.of(entry.name()).is_some() {
         return None;
     }
     let since = owner.token.max(state.token_at(entry.revision));
@@ -77,7 +77,7 @@ fn restarted_base<'s>(state: &State, entry: &'s PackageEntry) -> Option<&'s Pack
         let base = state.packages.get(*base).and_then(|base| base.owner.as_ref());
         base.is_some_and(|base| base.token > since)
     };
-    entry.definition.wishes.bases().find(is_newer)
+    entry.definition.constraints.bases().find(is_newer)
 }
 
 /// Whether one of the package's dependencies is halted, so that the package is not expected to start.
@@ -87,7 +87,7 @@ pub fn is_halted_with(state: &State, entry: &PackageEntry) -> bool {
 
 fn why_unavailable(state: &State, base: &PackageEntry) -> Option<String> {
     // An owned dependency in maintenance counts as available.
-    if base.owner.is_some() && state.maintenance.of(&base.definition.name).is_some() {
+    if base.owner.is_some() && state.maintenance.of(base.name()).is_some() {
         return None;
     }
     match (base.desired, &base.owner) {
@@ -102,14 +102,14 @@ fn why_unavailable(state: &State, base: &PackageEntry) -> Option<String> {
             }
         }
     }
-    let runs = base.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+    let runs = base.is_running();
     (!runs).then(|| "is not running yet".to_owned())
 }
 
 /// Whether the package's dependencies are met and remain so when `session` expires.
 pub fn survives(state: &State, entry: &PackageEntry, session: SessionId) -> bool {
     let is_lost = |base: &&PackageEntry| base.owner.as_ref().is_some_and(|owner| owner.session == session);
-    lack(state, entry).is_none() && !bases(state, entry).iter().any(is_lost)
+    unmet_dependency(state, entry).is_none() && !bases(state, entry).iter().any(is_lost)
 }
 
 /// A dependent that still has an owner and must stop first. Dependents in maintenance are not waited for.
@@ -125,7 +125,7 @@ pub fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s 
 pub fn is_leaving(state: &State, entry: &PackageEntry) -> bool {
     let is_held = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Held);
     let Some(owner) = entry.owner.as_ref().filter(|owner| owner.moving_to.is_none() && !is_held) else { return false };
-    state.maintenance.of(&entry.definition.name).is_none() && reason_to_stop(state, owner.node, entry).is_some()
+    state.maintenance.of(entry.name()).is_none() && reason_to_stop(state, owner.node, entry).is_some()
 }
 
 /// A `with` dependency that `node` does not own.
@@ -134,22 +134,24 @@ pub fn parted<'s>(state: &State, entry: &'s PackageEntry, node: NodeId) -> Optio
         let owner = state.packages.get(name).and_then(|base| base.owner.as_ref());
         owner.is_some_and(|owner| owner.node == node)
     };
-    entry.definition.wishes.with.iter().find(|name| !is_there(name))
+    entry.definition.constraints.with.iter().find(|name| !is_there(name))
 }
 
 /// The effective priority: the highest among the package and its dependents.
 pub fn priority(state: &State, entry: &PackageEntry) -> i32 {
-    let of = |entry: &PackageEntry| entry.definition.wishes.priority;
+    let of = |entry: &PackageEntry| entry.definition.constraints.priority;
     dependents(state, entry).into_iter().map(of).chain([of(entry)]).max().unwrap_or_default()
 }
 
 /// The packages that should run and must be on this package's node, directly or indirectly.
 pub fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     let with = |entry: &'s PackageEntry| {
-        let own = &entry.definition.name;
+        let own = entry.name();
         let is_with = |name: &&PackageName| {
             let other = state.packages.get(*name);
-            other.is_some_and(|other| other.desired == Desired::Running && other.definition.wishes.with.contains(own))
+            other.is_some_and(|other| {
+                other.desired == Desired::Running && other.definition.constraints.with.contains(own)
+            })
         };
         entry.needed_by.iter().filter(is_with).collect()
     };
@@ -168,8 +170,8 @@ pub fn stranded<'s>(state: &'s State, entry: &'s PackageEntry, occupancy: &Occup
     there.put(entry);
     let mut left = 0;
     for companion in companions {
-        let runs = eligible(companion, &member.name).is_ok() && there.bears(companion, capacities).is_ok();
-        if runs && unreached(state, companion, node).is_none() {
+        let runs = eligible(companion, &member.name).is_ok() && there.has_capacity_for(companion, capacities).is_ok();
+        if runs && cannot_serve(state, companion, node).is_none() {
             there.put(companion);
         } else {
             left += 1;

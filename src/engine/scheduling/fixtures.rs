@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 
-use crate::engine::state::{Cluster, Node, Session, VoterLife};
+use crate::engine::model::state::{Cluster, Node, Session, VoterLife};
 use crate::engine::{
     ClusterId, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, State, WallMillis,
 };
@@ -38,10 +38,10 @@ pub(in crate::engine) fn cluster(level: Level, rooms: &[u32]) -> State {
 }
 
 /// The package `p{at}`, which lists all nodes in an order that depends on `at`.
-pub(in crate::engine) fn package(at: usize, nodes: usize, wishes: Constraints) -> Package {
+pub(in crate::engine) fn package(at: usize, nodes: usize, constraints: Constraints) -> Package {
     let text = format!(
         "name = \"p{at}\"\nnodes = [{}]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n",
         (1..=nodes).map(|node| format!("\"n{}\"", (node + at) % nodes + 1)).join(", ")
     );
-    Package { wishes, ..parse("p", &text).unwrap() }
+    Package { constraints, ..parse("p", &text).unwrap() }
 }

@@ -6,16 +6,16 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::apply::{PeerOff, apply, take_over};
-use crate::engine::command::{Entry, ReleaseOutcome};
-use crate::engine::dependencies::priority;
-use crate::engine::event::Timeline;
-use crate::engine::fence::FenceOutcome;
-use crate::engine::placement::{Barred, Obstacle, place};
-use crate::engine::planner::{self, Agreement, Note, Observations, Step};
-use crate::engine::state::{PackageEntry, Phase};
-use crate::engine::supervisor::Grounds;
-use crate::engine::tolerance::Tolerance;
-use crate::engine::view::{StateWord, package_view};
+use crate::engine::lifecycle::supervisor::Grounds;
+use crate::engine::membership::fence::FenceOutcome;
+use crate::engine::membership::tolerance::Tolerance;
+use crate::engine::model::command::{Entry, ReleaseOutcome};
+use crate::engine::model::state::{PackageEntry, Phase};
+use crate::engine::reporting::event::Timeline;
+use crate::engine::reporting::view::{StateWord, package_view};
+use crate::engine::scheduling::dependencies::priority;
+use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place};
+use crate::engine::scheduling::planner::{self, Agreement, Note, Observations, Step};
 use crate::engine::{Command, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::{Millis, NodeName, PackageName};
 
@@ -27,7 +27,7 @@ const RETURN_WAIT: Millis = Millis(10_000);
 /// The change to preview.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "only one value exists per forecast")]
-pub enum Supposition {
+pub enum Scenario {
     /// A node fails, for example by losing power.
     NodeLost(NodeName),
     /// An operator submits a command.
@@ -78,7 +78,7 @@ impl PackageForecast {
 ///
 /// # Errors
 /// The cluster would refuse the command, or there is no such node.
-pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: &str) -> Result<Forecast, Rejected> {
+pub fn forecast(state: &State, seen: &Observations, supposed: &Scenario, by: &str) -> Result<Forecast, Rejected> {
     predict(state, seen, Some(supposed), by)
 }
 
@@ -86,18 +86,18 @@ pub fn forecast(state: &State, seen: &Observations, supposed: &Supposition, by: 
 pub(crate) fn predict(
     state: &State,
     seen: &Observations,
-    supposed: Option<&Supposition>,
+    supposed: Option<&Scenario>,
     by: &str,
 ) -> Result<Forecast, Rejected> {
     let mut simulation = Simulation { state: state.clone(), seen: seen.clone(), by: by.to_owned(), notes: Vec::new() };
     let mut unconfirmed = None;
     match supposed {
         None => {}
-        Some(Supposition::NodeLost(name)) => {
+        Some(Scenario::NodeLost(name)) => {
             simulation.lose(name)?;
             unconfirmed = simulation.take_over(name).is_some_and(|me| !state.fences_automatically(me)).then_some(name);
         }
-        Some(Supposition::Said(command)) => {
+        Some(Scenario::Said(command)) => {
             simulation.apply(command.clone())?;
         }
     }
@@ -126,7 +126,7 @@ fn is_outranked(state: &State, package: &PackageName) -> bool {
     let Some(entry) = state.packages.get(package) else { return false };
     let has_precedence =
         |other| state.packages.get(other).is_some_and(|it| priority(state, it) > priority(state, entry));
-    let ruled_out = place(state, entry, &Barred::default()).ruled_out;
+    let ruled_out = place(state, entry, &ExcludedNodes::default()).ruled_out;
     ruled_out.iter().any(|ruled| matches!(&ruled.obstacle, Obstacle::Apart { other } if has_precedence(other)))
 }
 
@@ -255,7 +255,7 @@ impl Simulation {
             if entry.needed_by.is_empty() && self.state.origin(entry).is_none() {
                 return None;
             }
-            let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+            let runs = entry.is_running();
             let leaves = Grounds::of(&self.state, owner.node, owner.session, entry)?.yields();
             (!runs && !leaves).then(|| Command::Report {
                 package: name.clone(),
@@ -321,7 +321,7 @@ fn changed(
     let why = match (note, &then.owner) {
         (Some(note), _) => note.why.clone(),
         // The view words a completed decision in the past tense.
-        (None, Some(owner)) if view.state == StateWord::Running && !view.unreached => owner.why.to_string(),
+        (None, Some(owner)) if view.state == StateWord::Running && !view.cannot_serve => owner.why.to_string(),
         (None, Some(_)) => view.reason,
         (None, None) => view.headline(),
     };
@@ -343,14 +343,15 @@ mod tests {
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::engine::dependencies::lack;
     use crate::engine::lease::majority;
+    use crate::engine::model::command::Command;
+    use crate::engine::model::state::Desired;
+    use crate::engine::scheduling::dependencies::unmet_dependency;
     use crate::engine::scheduling::fixtures::{cluster, package};
-    use crate::engine::state::Desired;
-    use crate::engine::{Level, Token, WallMillis, command::Command};
+    use crate::engine::{Level, Token, WallMillis};
     use crate::package::{Constraints, Failback, Preference};
 
-    fn wishes() -> impl Strategy<Value = Constraints> {
+    fn constraints() -> impl Strategy<Value = Constraints> {
         let placement = prop_oneof![Just(Preference::Listed), Just(Preference::Fewest), Just(Preference::Free)];
         let apart = prop::collection::btree_set(0usize..8, 0..3);
         let near = prop_oneof![6 => Just((Vec::new(), Vec::new())), 1 => others(0), 1 => others(1)];
@@ -396,7 +397,7 @@ mod tests {
         #[test]
         fn planning_converges_and_respects_priorities(
             rooms in prop::collection::vec(4u32..12, 3..6),
-            all in prop::collection::vec(wishes(), 1..9),
+            all in prop::collection::vec(constraints(), 1..9),
             lost in 0usize..6,
         ) {
             let mut simulation = Simulation {
@@ -405,8 +406,8 @@ mod tests {
                 by: "root".to_owned(),
                 notes: Vec::new(),
             };
-            for (at, wishes) in all.iter().enumerate() {
-                let definition = package(at, rooms.len(), wishes.clone());
+            for (at, constraints) in all.iter().enumerate() {
+                let definition = package(at, rooms.len(), constraints.clone());
                 let name = definition.name.clone();
                 // Unsatisfiable constraints are rejected here.
                 if simulation.apply(Command::DefinePackage { definition, replaces: None }).is_ok() {
@@ -425,7 +426,7 @@ mod tests {
                 let State { packages, .. } = &simulation.state;
                 let runs = |entry: &PackageEntry| entry.owner.is_some();
                 let waits = packages.values().filter(|entry| entry.desired == Desired::Running && !runs(entry));
-                let waits = waits.filter(|entry| lack(&simulation.state, entry).is_none());
+                let waits = waits.filter(|entry| unmet_dependency(&simulation.state, entry).is_none());
                 let rank = |entry: &PackageEntry| priority(&simulation.state, entry);
                 for entry in waits {
                     let less = |other: &&PackageEntry| runs(other) && rank(other) < rank(entry);
@@ -436,7 +437,7 @@ mod tests {
                         without.packages.remove(&name);
                     }
                     let plan = planner::plan(&without, &simulation.seen);
-                    let name = &entry.definition.name;
+                    let name = entry.name();
                     let fits = plan.decisions.iter().any(|one| {
                         matches!(&one.step, Step::Propose(Command::Assign { package, .. }) if package == name)
                     });

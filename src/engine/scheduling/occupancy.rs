@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::engine::NodeId;
-use crate::engine::placement::Obstacle;
-use crate::engine::state::{Desired, PackageEntry, State};
+use crate::engine::model::state::{Desired, PackageEntry, State};
+use crate::engine::scheduling::placement::Obstacle;
 use crate::package::{Package, PackageName};
 
 /// The load of all nodes. The planner updates it as it decides, so that later decisions account for earlier ones.
@@ -30,7 +30,7 @@ pub(crate) struct Owners<'s>(Occupancy<'s>);
 impl<'s> Owners<'s> {
     pub(crate) fn of(state: &'s State) -> Self {
         let mut all = Occupancy::default();
-        if state.packages.values().any(|entry| !entry.definition.wishes.apart_from.is_empty()) {
+        if state.packages.values().any(|entry| !entry.definition.constraints.apart_from.is_empty()) {
             for (entry, owner) in state.packages.values().filter_map(|entry| Some((entry, entry.owner.as_ref()?))) {
                 all.put(entry, owner.node);
             }
@@ -40,7 +40,7 @@ impl<'s> Owners<'s> {
 
     /// Whether `node` owns no package from which this one must be apart.
     pub(crate) fn is_separate(&self, entry: &PackageEntry, node: NodeId) -> bool {
-        self.0.on(node).bears(entry, None).is_ok()
+        self.0.on(node).has_capacity_for(entry, None).is_ok()
     }
 }
 
@@ -64,7 +64,7 @@ impl<'s> Occupancy<'s> {
 
     /// Places a package on `node`, removing it from its previous node.
     pub fn put(&mut self, entry: &'s PackageEntry, node: NodeId) {
-        let name = &entry.definition.name;
+        let name = entry.name();
         self.take(name);
         self.locations.insert(name, node);
         self.nodes.entry(node).or_default().put(entry);
@@ -98,19 +98,19 @@ impl<'s> Load<'s> {
 
     /// Adds a package.
     pub fn put(&mut self, entry: &'s PackageEntry) {
-        let Package { name, wishes, .. } = &entry.definition;
+        let Package { name, constraints, .. } = &entry.definition;
         if self.packages.insert(name, entry).is_none() {
-            self.apart += usize::from(!wishes.apart_from.is_empty());
-            wishes.needs.iter().for_each(|(what, count)| *self.used.entry(what).or_default() += u64::from(*count));
+            self.apart += usize::from(!constraints.apart_from.is_empty());
+            constraints.needs.iter().for_each(|(what, count)| *self.used.entry(what).or_default() += u64::from(*count));
         }
     }
 
     /// Removes a package.
     pub fn take(&mut self, package: &PackageName) {
         let Some(entry) = self.packages.remove(package) else { return };
-        let wishes = &entry.definition.wishes;
-        self.apart -= usize::from(!wishes.apart_from.is_empty());
-        for (what, count) in &wishes.needs {
+        let constraints = &entry.definition.constraints;
+        self.apart -= usize::from(!constraints.apart_from.is_empty());
+        for (what, count) in &constraints.needs {
             self.used.entry(what).and_modify(|used| *used -= u64::from(*count));
         }
     }
@@ -129,17 +129,21 @@ impl<'s> Load<'s> {
     ///
     /// # Errors
     /// The violated constraint.
-    pub fn bears(&self, entry: &PackageEntry, capacities: Option<&BTreeMap<String, u32>>) -> Result<(), Obstacle> {
-        let Package { name, wishes, .. } = &entry.definition;
-        if self.apart > 0 || !wishes.apart_from.is_empty() {
+    pub fn has_capacity_for(
+        &self,
+        entry: &PackageEntry,
+        capacities: Option<&BTreeMap<String, u32>>,
+    ) -> Result<(), Obstacle> {
+        let Package { name, constraints, .. } = &entry.definition;
+        if self.apart > 0 || !constraints.apart_from.is_empty() {
             let apart = |(other, stored): &(&PackageName, &PackageEntry)| {
-                wishes.apart_from.contains(other) || stored.definition.wishes.apart_from.contains(name)
+                constraints.apart_from.contains(other) || stored.definition.constraints.apart_from.contains(name)
             };
             if let Some((other, _)) = self.others(name).find(apart) {
                 return Err(Obstacle::Apart { other: other.clone() });
             }
         }
-        for (what, needed) in &wishes.needs {
+        for (what, needed) in &constraints.needs {
             let Some(has) = capacities.and_then(|capacities| capacities.get(what)) else { continue };
             let free = self.free(entry, what, *has);
             if u64::from(*needed) > free {
@@ -154,7 +158,7 @@ impl<'s> Load<'s> {
     /// The capacity that the other packages leave free.
     fn free(&self, entry: &PackageEntry, what: &str, has: u32) -> u64 {
         let Package { name, .. } = &entry.definition;
-        let own = self.packages.get(name).and_then(|stored| stored.definition.wishes.needs.get(what));
+        let own = self.packages.get(name).and_then(|stored| stored.definition.constraints.needs.get(what));
         let others = self.used.get(what).copied().unwrap_or(0) - own.copied().map_or(0, u64::from);
         u64::from(has).saturating_sub(others)
     }
@@ -165,6 +169,6 @@ impl<'s> Load<'s> {
             let has = *capacities?.get(what)?;
             Some(self.free(entry, what, has).saturating_sub(u64::from(*needed)) * 1000 / u64::from(has.max(1)))
         };
-        entry.definition.wishes.needs.iter().filter_map(left).min().unwrap_or(1000)
+        entry.definition.constraints.needs.iter().filter_map(left).min().unwrap_or(1000)
     }
 }

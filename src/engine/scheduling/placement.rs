@@ -17,14 +17,14 @@ pub(crate) mod readiness;
 
 use itertools::Itertools;
 
-pub use self::barred::Barred;
+pub use self::barred::ExcludedNodes;
 pub(crate) use self::filters::accepts;
 pub use self::filters::{eligible, stays};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::reachability::no_ping;
-pub use self::reachability::{no_link, unreached};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::state::{Eligibility, PackageEntry, State};
+pub use self::reachability::{cannot_serve, no_link};
+use crate::engine::model::state::{Eligibility, PackageEntry, State};
+use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::{NodeId, SessionId};
 use crate::package::NodeName;
 
@@ -36,7 +36,7 @@ pub struct Candidate {
     /// The node's live session.
     pub session: SessionId,
     /// Why clients could not be served there, such as `its eth1 has no link`.
-    pub unreached: Option<String>,
+    pub cannot_serve: Option<String>,
     /// The every-node resources are starting there for the first time.
     pub is_coming: bool,
     /// The number of colocated dependents that could not run there.
@@ -60,7 +60,7 @@ pub struct Placement {
 }
 
 /// Passes every node of the package's list through the filters.
-pub fn place(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement {
+pub fn place(state: &State, entry: &PackageEntry, barred: &ExcludedNodes) -> Placement {
     place_among(state, entry, barred, &Occupancy::of(state))
 }
 
@@ -68,7 +68,7 @@ pub fn place(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement 
 pub fn place_among<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
 ) -> Placement {
     let mut placement = Placement::default();
@@ -96,7 +96,7 @@ impl Placement {
         let mut candidates = Vec::new();
         let mut ruled_out = self.ruled_out;
         for candidate in self.candidates {
-            let Some(fault) = &candidate.unreached else {
+            let Some(fault) = &candidate.cannot_serve else {
                 candidates.push(candidate);
                 continue;
             };

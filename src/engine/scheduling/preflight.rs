@@ -13,27 +13,29 @@ mod reservations;
 
 pub(crate) use self::outage::{restart_outage, start_outage, update_outage};
 pub(in crate::engine) use self::reservations::{is_reserved, with_restarting};
-use crate::engine::dependencies::{companions, dependents};
-use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::readiness::{Cause, Verdict, verdict};
-use crate::engine::placement::{Barred, Obstacle, Placement, Ruled, place_among, stays, unreached};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::rollout::Target;
+use crate::engine::model::state::{Desired, PackageEntry};
 use crate::engine::replication::Group;
-use crate::engine::rollout::Target;
-use crate::engine::state::{Desired, PackageEntry};
+use crate::engine::scheduling::dependencies::{companions, dependents};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::readiness::{Cause, Verdict, verdict};
+use crate::engine::scheduling::placement::{
+    ExcludedNodes, Obstacle, Placement, Ruled, cannot_serve, place_among, stays,
+};
 use crate::engine::{NodeId, State, WallMillis};
 
 /// The largest replay lag of a switchover's target.
 const REPLAY_LAG_MAX_BYTES: u64 = 64 << 20;
 
 /// The nodes to which an operator may move a package. The owner is among the candidates if it is eligible.
-pub fn targets(state: &State, entry: &PackageEntry, barred: &Barred) -> Placement {
+pub fn targets(state: &State, entry: &PackageEntry, barred: &ExcludedNodes) -> Placement {
     let occupancy = Occupancy::of(state);
     let Placement { candidates, mut ruled_out } = place_among(state, entry, barred, &occupancy);
     let preflight = Preflight { state, barred, backoff_at: None };
     let mut passed = Vec::new();
     for to in candidates {
-        let is_owner = entry.owner.as_ref().is_some_and(|owner| owner.node == to.node);
+        let is_owner = entry.is_owned_by(to.node);
         if is_owner {
             passed.push(to);
             continue;
@@ -49,7 +51,7 @@ pub fn targets(state: &State, entry: &PackageEntry, barred: &Barred) -> Placemen
 /// The inputs that all checks of one decision share.
 pub(crate) struct Preflight<'a, 's> {
     pub state: &'s State,
-    pub barred: &'a Barred,
+    pub barred: &'a ExcludedNodes,
     /// The time, for automatic moves. An operator's request is not subject to backoff.
     pub backoff_at: Option<WallMillis>,
 }
@@ -67,7 +69,7 @@ impl<'s> Preflight<'_, 's> {
         let state = self.state;
         self.can_start(entry, node)?;
         // A first start of the every-node resources is waited for on the target.
-        if condition(entry, node) != Some(LocalHealth::Coming) {
+        if condition(entry, node) != Some(LocalHealth::Starting) {
             check_reachable(state, entry, node)?;
         }
         check_copy(state, entry, node)?;
@@ -80,7 +82,7 @@ impl<'s> Preflight<'_, 's> {
         }
         check_companions_can_follow(state, entry, node)?;
         let occupancy = with_restarting(state, occupancy);
-        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+        occupancy.on(node).has_capacity_for(entry, state.capacities.get(&node))?;
         self.check_dependents(entry, node, occupancy, failed)
     }
 
@@ -98,9 +100,9 @@ impl<'s> Preflight<'_, 's> {
 
 /// A package that serves clients must not move to a node that cannot, because it would only have to move again.
 fn check_reachable(state: &State, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
-    let Some(why) = unreached(state, entry, node) else { return Ok(()) };
+    let Some(why) = cannot_serve(state, entry, node) else { return Ok(()) };
     let has_nothing_to_lose =
-        current_node(state, entry).is_some_and(|current| unreached(state, entry, current).is_some());
+        current_node(state, entry).is_some_and(|current| cannot_serve(state, entry, current).is_some());
     if has_nothing_to_lose {
         return Ok(());
     }
@@ -155,7 +157,7 @@ fn check_no_backoff(state: &State, entry: &PackageEntry, node: NodeId, now: Wall
 /// A companion in maintenance is not moved, so it would be left behind.
 fn check_companions_can_follow(state: &State, entry: &PackageEntry, node: NodeId) -> Result<(), Obstacle> {
     for companion in companions(state, entry) {
-        let name = &companion.definition.name;
+        let name = companion.name();
         let has_to_move = companion.owner.as_ref().is_some_and(|owner| owner.node != node);
         if has_to_move && state.maintenance.of(name).is_some() {
             let why = format!("cannot take over: '{name}' would have to move too, but is in maintenance");
@@ -179,6 +181,6 @@ fn current_node(state: &State, entry: &PackageEntry) -> Option<NodeId> {
 
 /// Whether the package runs, or is down only for a switchover in progress. A package in maintenance is not stopped.
 fn is_in_service(state: &State, entry: &PackageEntry) -> bool {
-    let is_managed = entry.desired == Desired::Running && state.maintenance.of(&entry.definition.name).is_none();
+    let is_managed = entry.desired == Desired::Running && state.maintenance.of(entry.name()).is_none();
     is_managed && current_node(state, entry).is_some()
 }

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::WallMillis;
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 use crate::package::Millis;
 
 /// Pause after the first failure.

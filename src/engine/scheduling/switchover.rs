@@ -1,14 +1,14 @@
 //! Replicated state that makes switchovers safe, from level 3 on: which nodes cannot start a package, where a package returns to
-//! if its next start fails, and which targets have failed before. [`crate::engine::preflight`] decides with it.
+//! if its next start fails, and which targets have failed before. [`crate::engine::scheduling::preflight`] decides with it.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::backoff::Backoff;
-use crate::engine::dependencies::{bases, colocated_bases, companions};
-use crate::engine::retry::{Failures, is_over};
-use crate::engine::state::{Eligibility, PackageEntry};
+use crate::engine::base::backoff::Backoff;
+use crate::engine::model::state::{Eligibility, PackageEntry};
+use crate::engine::scheduling::dependencies::{bases, colocated_bases, companions};
+use crate::engine::scheduling::retry::{Failures, is_over};
 use crate::engine::{Feature, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, Need, NodeName, PackageName, Thing, needs};
 
@@ -60,7 +60,7 @@ impl State {
 
     /// The node to which the package returns if it cannot start elsewhere.
     pub(crate) fn origin(&self, entry: &PackageEntry) -> Option<(NodeId, Origin)> {
-        let origin = self.switchovers.get(&entry.definition.name)?.origin?;
+        let origin = self.switchovers.get(entry.name())?.origin?;
         let node = self.sessions.get(&origin.session)?.node;
         let eligibility = entry.eligibility.get(&self.nodes.get(&node)?.name)?;
         matches!(eligibility, Eligibility::Eligible | Eligibility::Failed { .. }).then_some((node, origin))
@@ -70,7 +70,7 @@ impl State {
     pub(crate) fn is_interrupted(&self, entry: &PackageEntry) -> bool {
         let interrupts = |base: &PackageEntry| {
             base.owner.as_ref().is_some_and(|owner| owner.moving_to.is_some())
-                || self.rollout_progress(&base.definition.name).is_some()
+                || self.rollout_progress(base.name()).is_some()
         };
         self.supports(Feature::CheckedSwitchovers) && bases(self, entry).into_iter().any(interrupts)
     }
@@ -95,15 +95,25 @@ impl State {
         if self.switchovers.is_empty() || self.is_being_removed_or_stopping(node) {
             return false;
         }
-        let bases = colocated_bases(self, entry).into_iter().chain([entry]);
-        let mut group = bases.flat_map(|base| companions(self, base).into_iter().chain([base]));
-        group.any(|member| self.origin(member).is_some_and(|(origin, _)| origin == node))
+        let has_left = |member: &PackageEntry| self.origin(member).is_some_and(|(origin, _)| origin == node);
+        for base in colocated_bases(self, entry).into_iter().chain([entry]) {
+            if has_left(base) || companions(self, base).into_iter().any(has_left) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether automatic moves still avoid `node` after a failed switchover. `pkgctl run` ends the wait by clearing the failures.
     pub(crate) fn is_backing_off(&self, entry: &PackageEntry, node: &NodeName, now: WallMillis) -> bool {
-        let failed = self.switchovers.get(&entry.definition.name).and_then(|state| state.failed.get(node));
-        entry.failures.contains_key(node) && failed.is_some_and(|failed| !is_over(backoff(failed), failed.last, now))
+        // The entry counts every failure, and `run` clears that. The count of failed switchovers outlasts it.
+        if !entry.failures.contains_key(node) {
+            return false;
+        }
+        let Some(failed) = self.switchovers.get(entry.name()).and_then(|state| state.failed.get(node)) else {
+            return false;
+        };
+        !is_over(backoff(failed), failed.last, now)
     }
 
     /// Changes a package's switchover state, and stores nothing if the result is empty.

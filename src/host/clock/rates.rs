@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Raw;
-use crate::engine::profile::RHO_PERMILLE;
+use crate::engine::base::profile::RHO_PERMILLE;
 
 /// Length of a measurement, in nanoseconds: a reading's error of 20 µs is then 0.004 %.
 const WINDOW_NS: u64 = 500_000_000;

@@ -4,9 +4,9 @@ use itertools::Itertools;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Keep;
-use crate::engine::fence::metadata::METADATA_MAX_BYTES;
-use crate::engine::fence::secret::strike;
-use crate::engine::output::plain_text;
+use crate::engine::membership::fence::metadata::METADATA_MAX_BYTES;
+use crate::engine::membership::fence::secret::strike;
+use crate::engine::reporting::output::plain_text;
 
 /// Only the end of the output is kept, because errors appear there.
 pub(in crate::host) const TAIL_MAX_BYTES: usize = 400;

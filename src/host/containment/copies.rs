@@ -1,12 +1,12 @@
 //! Finds a package's service running outside pkgctl's control, and configuration that would break a failover.
 
 use super::table::{Table, fingerprint};
-use crate::engine::containment::{Hazard, HazardClass};
+use crate::engine::lifecycle::containment::{Hazard, HazardClass};
 use crate::engine::{SessionId, Token};
 use crate::host::procfs;
 use crate::host::units::Services;
 use crate::package::kind::{Hold, Replicated, Verb};
-use crate::package::{Finding, Millis, PackageName, Resource};
+use crate::package::{Millis, NodeProblem, PackageName, Resource};
 use crate::resource::Place;
 use crate::resource::inspector::{Instances, Listed};
 use crate::resource::instance::service_unit;
@@ -86,14 +86,14 @@ async fn in_stock_units(
 }
 
 /// Checks whether the distribution's unit runs the server of a replicated OCF agent, whose copy needs its ports on every node.
-pub(super) async fn in_place_of_replica(resource: &Resource) -> Option<Finding> {
+pub(super) async fn in_place_of_replica(resource: &Resource) -> Option<NodeProblem> {
     if !resource.is_replicated() {
         return None;
     }
     let services = Services::default();
     for unit in stock_units(resource) {
         if let Some(copy) = services.running_unbound(unit, 0).await.ok()?.first() {
-            return Some(Finding {
+            return Some(NodeProblem {
                 resource: resource.name.clone(),
                 key: "agent".to_owned(),
                 what: format!("{copy} is running outside pkgctl's control"),

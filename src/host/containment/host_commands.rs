@@ -7,12 +7,12 @@ use tokio::time::timeout;
 
 use super::PROCFS_WITHIN;
 use crate::blocking;
-use crate::package::{Finding, Package, Question, Resource};
+use crate::package::{CheckMethod, NodeProblem, Package, Resource};
 
 const SCRIPT_MAX_BYTES: u64 = 64 << 10;
 
-pub(super) async fn refusal(package: &Package, resource: &Resource) -> Option<Finding> {
-    let finding = |key: &str, what: String, remedy: &str| Finding {
+pub(super) async fn refusal(package: &Package, resource: &Resource) -> Option<NodeProblem> {
+    let finding = |key: &str, what: String, remedy: &str| NodeProblem {
         resource: resource.name.clone(),
         key: key.to_owned(),
         what,
@@ -21,11 +21,11 @@ pub(super) async fn refusal(package: &Package, resource: &Resource) -> Option<Fi
         prevents_start: false,
     };
     let mut nodes = resource.hooks().into_iter().flatten().filter_map(|hook| hook.node.as_ref());
-    if let Some(node) = nodes.find(|node| !package.wishes.all_nodes && !package.nodes.contains(node)) {
+    if let Some(node) = nodes.find(|node| !package.constraints.all_nodes && !package.nodes.contains(node)) {
         let what = format!("a hook is for {node}, which is not in 'nodes'");
         return Some(finding("hooks", what, "correct the name, or remove the hook"));
     }
-    let Question::HostCommand(command) = &resource.check.as_ref()?.question else { return None };
+    let CheckMethod::HostCommand(command) = &resource.check.as_ref()?.question else { return None };
     let line = command.join(" ");
     let search = blocking::run(format!("check script {}", package.name), move || {
         stops_keepalived(&line) || words(&line).filter_map(read_script).any(|script| stops_keepalived(&script))
@@ -49,15 +49,35 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 
 /// Whether a shell script stops keepalived without then exiting with an error.
 fn stops_keepalived(script: &str) -> bool {
-    let code = script.lines().filter_map(|line| line.split('#').next());
-    let commands: Vec<Vec<&str>> = code
-        .flat_map(|line| line.split([';', '&']).flat_map(|list| list.split("||")))
-        .map(|command| words(command).filter_map(|word| word.rsplit('/').next()).collect::<Vec<_>>())
-        // The last two are what remains of the redirections `2>&1` and `&>/dev/null`.
-        .filter(|words| !matches!(words[..], [] | ["echo" | "logger", ..] | ["1"] | [.., "null"] if !is_stop(words)))
-        .collect();
-    let fails = |words: &Vec<&str>| matches!(words[..], ["exit", code, ..] if code != "0");
-    commands.iter().enumerate().any(|(index, words)| is_stop(words) && !commands.get(index + 1).is_some_and(fails))
+    let mut has_stopped = false;
+    for command in commands(script) {
+        if has_no_effect(&command) {
+            continue;
+        }
+        let fails = matches!(command[..], ["exit", code, ..] if code != "0");
+        if has_stopped && !fails {
+            return true;
+        }
+        has_stopped = is_stop(&command);
+    }
+    has_stopped
+}
+
+/// The words of each command, without comments and without the directories of paths.
+fn commands(script: &str) -> impl Iterator<Item = Vec<&str>> {
+    let lines = script.lines().filter_map(|line| line.split('#').next());
+    let commands = lines.flat_map(|line| line.split([';', '&'])).flat_map(|list| list.split("||"));
+    commands.map(|command| words(command).filter_map(|word| word.rsplit('/').next()).collect())
+}
+
+/// Whether a command may stand between the stop and the `exit`.
+fn has_no_effect(command: &[&str]) -> bool {
+    match command {
+        [] | ["echo" | "logger", ..] => true,
+        // What remains of the redirections `2>&1` and `&>/dev/null`.
+        ["1"] | [.., "null"] => !is_stop(command),
+        _ => false,
+    }
 }
 
 fn is_stop(words: &[&str]) -> bool {

@@ -48,7 +48,7 @@ use super::process::signal_all;
 use super::procfs;
 use super::units::{Services, sessions};
 use crate::blocking;
-use crate::engine::supervisor::UnitActivity;
+use crate::engine::lifecycle::supervisor::UnitActivity;
 use crate::package::Millis;
 use crate::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use crate::resource::instance::{Instance, Observation, service_unit};

@@ -9,7 +9,7 @@ use crate::host::clock::boot_now;
 use crate::host::units::inspect;
 use crate::package::kind::Hold;
 use crate::package::need::OUTDATED_UNIT_KEY;
-use crate::package::{Advice, Examination, Finding, Package, Resource};
+use crate::package::{Advice, Examination, NodeProblem, Package, Resource};
 use crate::resource::launch::{Launch, daemon_problem};
 
 /// The escapes, and the timeouts that the package's units advise.
@@ -33,12 +33,12 @@ pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Exa
                 Ok(found) => found,
                 Err(why) => {
                     let what = format!("the check of {unit} did not complete ({why})");
-                    all.findings.push(Finding::incomplete(resource.name.clone(), &what));
+                    all.findings.push(NodeProblem::incomplete(resource.name.clone(), &what));
                     break;
                 }
             };
             all.findings.extend(refusal(resource, "unit", found.escape));
-            all.findings.extend(found.unsuitable.map(|(what, remedy)| Finding {
+            all.findings.extend(found.unsuitable.map(|(what, remedy)| NodeProblem {
                 resource: resource.name.clone(),
                 key: "unit".to_owned(),
                 what,
@@ -48,11 +48,11 @@ pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Exa
             }));
             if resource.on.is_owner() && !resource.is_unfenced() {
                 for (what, remedy) in &found.triggers {
-                    all.findings.push(Finding::warning(resource.name.clone(), "unit", what, remedy));
+                    all.findings.push(NodeProblem::warning(resource.name.clone(), "unit", what, remedy));
                 }
             }
             for (what, remedy) in &found.outdated {
-                all.findings.push(Finding::warning(resource.name.clone(), OUTDATED_UNIT_KEY, what, remedy));
+                all.findings.push(NodeProblem::warning(resource.name.clone(), OUTDATED_UNIT_KEY, what, remedy));
             }
             for (key, time) in [("start_timeout", found.start_timeout), ("stop_timeout", found.stop_timeout)] {
                 all.advice.extend(time.map(|time| Advice { resource: resource.name.clone(), key: key.into(), time }));
@@ -62,13 +62,13 @@ pub(in crate::host) async fn examine(package: &Package, within: Duration) -> Exa
     all
 }
 
-fn refusal(resource: &Resource, key: &str, escape: Option<(String, String)>) -> Option<Finding> {
+fn refusal(resource: &Resource, key: &str, escape: Option<(String, String)>) -> Option<NodeProblem> {
     let (what, remedy) = escape?;
     if !resource.has_leased_processes() || resource.is_unfenced() {
         return None;
     }
     // A resource stored by an earlier release still starts, so the finding must not block a switchover.
-    Some(Finding {
+    Some(NodeProblem {
         resource: resource.name.clone(),
         key: key.to_owned(),
         what,

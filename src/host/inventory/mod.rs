@@ -1,4 +1,4 @@
-//! Lists the files that this node's packages use, for the comparison in `engine::drift`.
+//! Lists the files that this node's packages use, for the comparison in `engine::reporting::drift`.
 //!
 //! - `roots`: which files and directories those are. `walk`: reads one of them.
 
@@ -19,7 +19,7 @@ use self::walk::{Limits, Walk};
 use super::systemd;
 use super::units::programs::{self, Programs};
 use crate::blocking;
-use crate::engine::drift::{FileEntry, FileTree, GapCause};
+use crate::engine::reporting::drift::{FileEntry, FileTree, GapCause};
 use crate::package::{Package, PackageName};
 
 /// The time for asking systemd about all units. With the next, it is less than the requesting agent waits.

@@ -10,7 +10,7 @@ use std::path::Path;
 use nix::sys::stat::Mode;
 
 use super::*;
-use crate::engine::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES};
+use crate::engine::reporting::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES};
 
 const PATIENCE: Duration = Duration::from_secs(200);
 

@@ -16,7 +16,7 @@ use ring::hmac;
 
 use super::roots::{Root, Source, unit_files};
 use crate::engine::WallMillis;
-use crate::engine::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES, FileEntry, GapCause};
+use crate::engine::reporting::drift::{DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES, FileEntry, GapCause};
 use crate::host::needs::links::{resolve, resolve_until};
 use crate::host::systemd::SEARCH_PATH;
 

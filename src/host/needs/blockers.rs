@@ -5,12 +5,12 @@ use tokio::time::timeout;
 use super::{CHECK_TIMEOUT, Problem, local, readable};
 use crate::host::units;
 use crate::package::kind::{Verb, Verbs};
-use crate::package::{Finding, Need, Thing};
+use crate::package::{Need, NodeProblem, Thing};
 
 /// Why a start would fail for lack of `need`. `None` if it is met, or if that cannot be determined in time.
-pub(crate) async fn start_blocker(need: &Need) -> Option<Finding> {
+pub(crate) async fn start_blocker(need: &Need) -> Option<NodeProblem> {
     let (what, remedy) = timeout(CHECK_TIMEOUT, find_problem(&need.thing)).await.ok()??;
-    Some(Finding { prevents_start: true, ..need.lacks(what, remedy) })
+    Some(NodeProblem { prevents_start: true, ..need.lacks(what, remedy) })
 }
 
 async fn find_problem(thing: &Thing) -> Option<Problem> {

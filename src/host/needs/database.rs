@@ -16,19 +16,19 @@ use tokio::time::timeout;
 
 use super::CHECK_TIMEOUT;
 use crate::engine::replication::{Adoption, CopyId};
-use crate::package::{Finding, Package};
+use crate::package::{NodeProblem, Package};
 use crate::resource::replica::{
     ADOPTER, ADOPTION_VARIABLE, ADOPTION_WITHIN, CopyQuestion, DEFINITION_VARIABLE, INSPECTION_WITHIN, INSPECTOR,
     INTENDED_VARIABLE, IntendedNetworks, QUESTION_VARIABLE,
 };
 
-type Inspection = Shared<BoxFuture<'static, Option<Vec<Finding>>>>;
+type Inspection = Shared<BoxFuture<'static, Option<Vec<NodeProblem>>>>;
 
 /// Inspections in progress, keyed by package definition. On a busy node one can outlast its request, and the next
 /// request joins it.
 static RUNNING: Mutex<BTreeMap<String, Inspection>> = Mutex::new(BTreeMap::new());
 
-pub(crate) async fn findings(package: &Package, nodes: Vec<IpAddr>) -> Vec<Finding> {
+pub(crate) async fn findings(package: &Package, nodes: Vec<IpAddr>) -> Vec<NodeProblem> {
     let Some((resource, service)) = package.replicated() else { return Vec::new() };
     let Some(product) = service.capabilities().inspected_product else { return Vec::new() };
     let addresses = package.resources.iter().filter_map(|resource| resource.hold().address());
@@ -36,7 +36,7 @@ pub(crate) async fn findings(package: &Package, nodes: Vec<IpAddr>) -> Vec<Findi
     let intended = IntendedNetworks { nodes, package: subnets.collect() };
     let inspection = join_or_start(json!(package).to_string(), intended);
     timeout(CHECK_TIMEOUT, inspection).await.ok().flatten().unwrap_or_else(|| {
-        vec![Finding::incomplete(
+        vec![NodeProblem::incomplete(
             resource.name.clone(),
             &format!("the check of the {product} installation did not complete"),
         )]
@@ -52,7 +52,7 @@ fn join_or_start(definition: String, intended: IntendedNetworks) -> Inspection {
     inspection.clone()
 }
 
-async fn inspect(definition: String, intended: IntendedNetworks) -> Option<Vec<Finding>> {
+async fn inspect(definition: String, intended: IntendedNetworks) -> Option<Vec<NodeProblem>> {
     let input = [(DEFINITION_VARIABLE, definition), (INTENDED_VARIABLE, json!(intended).to_string())];
     serde_json::from_slice(&run(INSPECTOR, &input, INSPECTION_WITHIN).await?).ok()
 }

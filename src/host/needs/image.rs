@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use super::{CHECK_TIMEOUT, Problem};
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::host::command::{self, Keep};
 use crate::package::kind::container::PODMAN;
 
 /// The ID of an image. None if Podman is missing, which has its own finding.

@@ -1,8 +1,9 @@
 //! Checks that this node can activate a volume group.
 
 use super::{CHECK_TIMEOUT, Problem, unmet};
+use crate::engine::membership::fence::call::CommandOutcome;
 use crate::host::block::lvm_system_id;
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::host::command::{self, Keep};
 
 /// Checks that LVM has a system ID and can see the group, whichever node owns it.
 pub(super) async fn check_volume_group(group: &str) -> Result<(), Problem> {

@@ -10,18 +10,18 @@ use toml::Value;
 use crate::blocking;
 use crate::host::mounts::writable_network_mount;
 use crate::package::kind::Hold;
-use crate::package::{Finding, On, Package, Resource};
+use crate::package::{NodeProblem, On, Package, Resource};
 
 /// After this time, paths are judged as written, without following symbolic links.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 const REMEDY: &str = "keep data that the service writes on a lun resource, or mount this filesystem read-only";
 
-pub(super) async fn warnings(package: &Package) -> Vec<Finding> {
+pub(super) async fn warnings(package: &Package) -> Vec<NodeProblem> {
     warnings_with(package, || String::from_utf8_lossy_owned(std::fs::read("/proc/self/mountinfo").unwrap_or_default()))
         .await
 }
 
-async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) -> Vec<Finding> {
+async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) -> Vec<NodeProblem> {
     let is_on_own_mount = |path: &Path| {
         package.resources.iter().any(|one| matches!(one.hold(), Hold::Mount(own) if path.starts_with(&own.mount)))
     };
@@ -40,7 +40,7 @@ async fn warnings_with(package: &Package, mountinfo: impl FnOnce() -> String) ->
             "{point} is a writable network filesystem ({fstype}): after a failover, writes queued on the old owner can \
              overwrite the new owner's data"
         );
-        Some(Finding::warning(resource.clone(), key, &what, REMEDY))
+        Some(NodeProblem::warning(resource.clone(), key, &what, REMEDY))
     });
     found.collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::{CHECK_TIMEOUT, start_blocker, with_findings};
 use crate::blocking;
-use crate::engine::fence::secret::strike;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::membership::fence::secret::strike;
 use crate::host::clock::boot_now;
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::host::command::{self, Keep};
 use crate::host::secrets;
 use crate::package::kind::ocf::metadata;
 use crate::package::kind::{Verb, Verbs};
 use crate::package::secret::variables;
-use crate::package::{Examination, Finding, Millis, Need, OcfResource};
+use crate::package::{Examination, Millis, Need, NodeProblem, OcfResource};
 
 /// How long an agent may take in all. It is shorter than [`CHECK_TIMEOUT`], so that a slow `validate-all` is only inconclusive.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(7);
@@ -52,7 +53,7 @@ pub(super) async fn monitor_timeout(path: &str) -> Option<Millis> {
 }
 
 /// Checks that the agent exists and can be run.
-async fn check_file(need: &Need, path: &str) -> Option<Finding> {
+async fn check_file(need: &Need, path: &str) -> Option<NodeProblem> {
     let file = path.to_owned();
     if let Ok(false) = blocking::run(path, move || Path::new(&file).exists()).await {
         let remedy = "install resource-agents on that node, or correct the name (see `ls /usr/lib/ocf/resource.d/*`)";
@@ -109,14 +110,14 @@ impl<'a> Agent<'a> {
         let has_metadata = start.is_some();
         for flaw in flaws {
             let finding = self.need.lacks(flaw.what, flaw.remedy);
-            examination.findings.push(Finding { key: PARAMETERS.to_owned(), wrong: has_metadata, ..finding });
+            examination.findings.push(NodeProblem { key: PARAMETERS.to_owned(), wrong: has_metadata, ..finding });
         }
         examination
     }
 
     /// Runs `validate-all`. Only missing software proves that a start would fail, because agents also reject settings that
     /// a start does not use.
-    async fn validate(&self, is_complete: bool, within: Duration) -> Option<Finding> {
+    async fn validate(&self, is_complete: bool, within: Duration) -> Option<NodeProblem> {
         if self.secrets.iter().any(String::is_empty) {
             return Some(self.unverified("validate-all needs a secret that is not available"));
         }
@@ -144,9 +145,9 @@ impl<'a> Agent<'a> {
     }
 
     /// A warning that the check is inconclusive.
-    fn unverified(&self, why: &str) -> Finding {
+    fn unverified(&self, why: &str) -> NodeProblem {
         let what = format!("cannot verify '{}': {why}", self.need.resource);
         let remedy = "only a start of the package on this node can verify it";
-        Finding::warning(self.need.resource.clone(), self.need.key, &what, remedy)
+        NodeProblem::warning(self.need.resource.clone(), self.need.key, &what, remedy)
     }
 }

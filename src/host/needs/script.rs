@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, Problem, unmet};
 use crate::blocking;
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::host::command::{self, Keep};
 use crate::package::Millis;
 
 /// How long a script may take to print one of its timeouts.

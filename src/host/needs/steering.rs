@@ -13,7 +13,7 @@ use super::local::ip_of;
 use crate::host::health_port::bind_everywhere;
 use crate::host::leased_route::TUN;
 use crate::host::netlink::route::{Route, no_interface_on};
-use crate::package::{Finding, On, Package, Resource};
+use crate::package::{NodeProblem, On, Package, Resource};
 
 /// `interface` is a name or a subnet.
 pub(super) fn interface(interface: &str) -> Result<(), Problem> {
@@ -48,7 +48,7 @@ pub(super) fn tun() -> Result<(), Problem> {
 }
 
 /// Warns of gateways in `routes` that are on no network of this node. The start fails unless a direct route leads to them.
-pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
+pub(super) fn gateway_warnings(package: &Package) -> Vec<NodeProblem> {
     let is_local = |gateway: IpAddr| {
         let network = |it: InterfaceAddress| IpNet::with_netmask(ip_of(it.address?)?, ip_of(it.netmask?)?).ok();
         getifaddrs().into_iter().flatten().filter_map(network).any(|network| network.contains(&gateway))
@@ -61,13 +61,18 @@ pub(super) fn gateway_warnings(package: &Package) -> Vec<Finding> {
             options.routes.iter().filter_map(|route| route.via).find(|via| !own.contains(via) && !is_local(*via))?;
         let what =
             format!("the gateway {gateway} is on no network of this node, so adding the route will probably fail");
-        Some(Finding::warning(resource.name.clone(), "routes", &what, "set 'via' to a router on the address's network"))
+        Some(NodeProblem::warning(
+            resource.name.clone(),
+            "routes",
+            &what,
+            "set 'via' to a router on the address's network",
+        ))
     };
     package.resources.iter().filter_map(|resource| warning(resource).or_else(|| shadowed_default(resource))).collect()
 }
 
 /// Warns if the node's own default route takes precedence over the resource's.
-fn shadowed_default(resource: &Resource) -> Option<Finding> {
+fn shadowed_default(resource: &Resource) -> Option<NodeProblem> {
     let address = resource.hold().address()?.address;
     let route = resource.options.ip.routes.iter().find(|route| route.to.prefix_len() == 0)?;
     // Connecting a UDP socket only looks up the route. These addresses are reserved for benchmarks.
@@ -75,15 +80,15 @@ fn shadowed_default(resource: &Resource) -> Option<Finding> {
     socket.connect(if address.is_ipv4() { "198.19.255.254:9" } else { "[2001:2::1]:9" }).ok()?;
     let source = socket.local_addr().ok().map(|local| local.ip()).filter(|source| *source != address)?;
     let what = format!("this node has its own default route, from {source}, which takes precedence");
-    Some(Finding::warning(resource.name.clone(), "routes", &what, "replace it with routes to specific networks"))
+    Some(NodeProblem::warning(resource.name.clone(), "routes", &what, "replace it with routes to specific networks"))
 }
 
 /// Warns if a health port alone selects among services that run on every node.
-pub(super) fn warning(package: &Package) -> Option<Finding> {
+pub(super) fn warning(package: &Package) -> Option<NodeProblem> {
     let is_only_steered = package.on(On::Owner).all(|resource| resource.steering().is_some());
     let port = package.on(On::Owner).find(|resource| resource.is_advertisement())?;
     (is_only_steered && package.on(On::EveryNode).next().is_some()).then(|| {
-        Finding::warning(
+        NodeProblem::warning(
             port.name.clone(),
             "kind",
             "the service runs on every node and only the load balancer selects one, so clients can be connected to two \

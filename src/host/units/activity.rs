@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::bus::{Loaded, UnitResult, systemd_error};
 use super::{Services, package_locks};
-use crate::engine::supervisor::UnitActivity;
+use crate::engine::lifecycle::supervisor::UnitActivity;
 use crate::host::clock::monotonic_us;
 use crate::package::Millis;
 use crate::package::kind::systemd::is_timer;

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::bond;
 use crate::engine::WallMillis;
-use crate::engine::package_log::format_timestamp;
+use crate::engine::reporting::package_log::format_timestamp;
 
 /// Shorter than the time for which another node waits.
 const READ_WITHIN: Duration = Duration::from_secs(4);

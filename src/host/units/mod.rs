@@ -39,7 +39,7 @@ use tokio::time::timeout;
 
 use self::bus::{Bus, JobKind, Loaded, UnitResult, systemd_error};
 use crate::package::kind::systemd::is_timer;
-use crate::resource::Trouble;
+use crate::resource::OperationError;
 
 /// Controls the systemd services that packages use.
 #[derive(Default)]
@@ -81,9 +81,9 @@ impl Services {
     pub async fn start(
         &self,
         unit: &str,
-        leash: impl Future<Output = Result<(), Trouble>>,
+        leash: impl Future<Output = Result<(), OperationError>>,
         within: Duration,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         let late = |_| Err(format!("the unit did not start within {within:?}; see `systemctl status {unit}`"));
         let (notify_open, open) = oneshot::channel();
         let leash = async { leash.await.map(|()| notify_open.send(()).unwrap_or_default()) };
@@ -111,8 +111,10 @@ impl Services {
         match begun.unwrap_or_else(late) {
             Ok(detail) => Ok(detail),
             // systemd begins its shutdown before the node has announced it. That is no failure of the package.
-            Err(_) if self.is_shutting_down().await => Err(Trouble::Refused("this node is shutting down".to_owned())),
-            Err(why) => Err(Trouble::Failed(why)),
+            Err(_) if self.is_shutting_down().await => {
+                Err(OperationError::Refused("this node is shutting down".to_owned()))
+            }
+            Err(why) => Err(OperationError::Failed(why)),
         }
     }
 

@@ -7,7 +7,8 @@ use tokio::time::{sleep, timeout};
 use super::bond::{self, Binding};
 use super::bus::{Bus, JobKind, UnitResult, systemd_error};
 use super::{Services, blocking};
-use crate::host::command::{self, CommandOutcome, Keep};
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::host::command::{self, Keep};
 use crate::host::units::cgroup;
 use crate::package::kind::systemd::{SCHEMA, is_timer};
 

@@ -15,7 +15,7 @@ use super::snapshot::UpItem;
 use super::storage::Storage;
 use super::waiter::Waiter;
 use crate::engine::HolderTime;
-use crate::engine::lane::Lane;
+use crate::engine::base::lane::Lane;
 use crate::keeper::storage::Task;
 use crate::keeper_protocol::AddressStep;
 use crate::keeper_protocol::{FromKeeper, OperationOutcome, Place, ProgramSpec, Running};

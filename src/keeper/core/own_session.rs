@@ -11,7 +11,7 @@ use crate::engine::lease::coverage::{Order, Report};
 use crate::engine::lease::extension::Extension;
 use crate::engine::lease::knowledge::KnownSession;
 use crate::engine::lease::{Ending, Holder, Knowledge, Message, Rules};
-use crate::engine::two_node::SILENCE_MIN;
+use crate::engine::membership::two_node::SILENCE_MIN;
 use crate::engine::{HolderTime, LogIndex, NodeId, Nonce, SessionId};
 use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
@@ -323,8 +323,8 @@ impl OwnSession {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::base::profile::lease_length;
     use crate::engine::lease::{Fact, Learn};
-    use crate::engine::profile::lease_length;
     use crate::engine::{Incarnation, SetId};
 
     const ME: NodeId = NodeId(1);

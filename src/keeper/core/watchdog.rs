@@ -10,7 +10,7 @@ use super::limits::{WATCHDOG_GRACE, WATCHDOG_TTLS};
 use super::outbox::Outbox;
 use super::ports::{Effect, Now, WatchdogEvent, WatchdogOrder};
 use crate::engine::HolderTime;
-use crate::engine::state;
+use crate::engine::model::state;
 use crate::package::Millis;
 
 /// Pets per timeout: four of them in a row may be lost.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{Mode, umask};
 
 use super::{KeeperError, RUN_MODE, file};
-use crate::engine::frame::{self, FrameError, Frames};
+use crate::engine::base::frame::{self, FrameError, Frames};
 use crate::host::own_files;
 use crate::keeper_protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper};
 use crate::net::socket_path::{Found, SocketFile, look};

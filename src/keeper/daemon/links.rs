@@ -11,7 +11,7 @@ use itertools::Itertools;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::engine::lease::Message;
-use crate::engine::links::source_link;
+use crate::engine::network::links::source_link;
 use crate::engine::{ClusterId, NodeId};
 use crate::host::shared_port::{Arrived, SharedPort, ToHolder, is_held};
 use crate::keeper_protocol::Configuration;
@@ -284,7 +284,7 @@ mod tests {
     use std::sync::atomic::{AtomicU16, Ordering};
 
     use super::*;
-    use crate::engine::state::DatagramKey;
+    use crate::engine::model::state::DatagramKey;
     use crate::engine::{LogIndex, Nonce, Profile};
 
     /// Unique loopback addresses: the host part contains the PID, and the ports are below the ephemeral range.

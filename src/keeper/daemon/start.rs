@@ -123,7 +123,7 @@ pub(super) fn settings(options: &Options, fifo: bool) -> Settings {
         agent_grace: options.agent_grace,
         leash_margin: leash_margin(fifo),
         scheduling: scheduling.word().to_owned(),
-        program: crate::engine::level::program_version().to_owned(),
+        program: crate::engine::model::level::program_version().to_owned(),
         enforcement: options.enforcement,
         rules: Rules::ALL,
     }

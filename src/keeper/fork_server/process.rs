@@ -12,8 +12,8 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::unistd::{ForkResult, Pid, dup2_stdin, dup2_stdout, fork, getpid, setsid};
 
-use crate::engine::codec;
-use crate::engine::time::BootTime;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
 use crate::host::kill_timer::KillTimer;
 use crate::host::loopback_demo;
 use crate::host::packets::{Packet, Packets, Wait};

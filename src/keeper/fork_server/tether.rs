@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use nix::errno::Errno;
 use nix::unistd::Pid;
 
-use crate::engine::codec;
-use crate::engine::time::BootTime;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
 use crate::host::inherited::{Descriptors, take};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::Process;

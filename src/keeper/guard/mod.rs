@@ -21,7 +21,7 @@ pub use permit::{Grant, Permit, Permitting};
 pub use slice::{Next, Renewal, Renewed, Slice};
 
 use crate::engine::HolderTime;
-use crate::engine::profile::{KERNEL_LATENESS, RHO_PERMILLE};
+use crate::engine::base::profile::{KERNEL_LATENESS, RHO_PERMILLE};
 use crate::package::Millis;
 
 /// The length of a slice as a percentage of the ttl.

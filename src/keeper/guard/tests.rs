@@ -243,7 +243,7 @@ proptest! {
         before in any::<bool>(),
     ) {
         let pace = Pace::of(Millis(ttl));
-        let length = crate::engine::profile::lease_length(Millis(ttl));
+        let length = crate::engine::base::profile::lease_length(Millis(ttl));
         let mut world = World { now: at(5), t: at(5) + length, pauses: pauses.into_iter(), kernel: Kernel::default() };
         // Acks stop after a while, which forces shorter timeouts.
         if let Some(mut slice) = world.first_grant(&pace) {
@@ -266,7 +266,7 @@ proptest! {
         latency in 0_u64..3_000,
     ) {
         let pace = Pace::of(Millis(ttl));
-        let length = crate::engine::profile::lease_length(Millis(ttl));
+        let length = crate::engine::base::profile::lease_length(Millis(ttl));
         let pauses = vec![latency; steps * 8];
         let mut world = World { now: at(5), t: at(5) + length, pauses: pauses.into_iter(), kernel: Kernel::default() };
         let mut slice = world.first_grant(&pace).expect("a first grant");

@@ -62,7 +62,7 @@ use nix::errno::Errno;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::engine::HolderTime;
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 use crate::host::clock;
 use crate::host::netlink::NetlinkError;
 use crate::keeper_protocol::Place;

@@ -21,9 +21,10 @@ use nix::unistd::setsid;
 
 use super::log;
 use super::queue::{Queue, WriterJob};
-use crate::engine::package_log::format_timestamp;
-use crate::engine::time::BootTime;
-use crate::engine::{WallMillis, codec};
+use crate::engine::WallMillis;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
+use crate::engine::reporting::package_log::format_timestamp;
 use crate::host::clock::{boot_now, wall_now};
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{block_signals, close_from};

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use super::fault::{ExecFault, LeashError, SetupStep};
 use super::tether::{Channel, Leash, OpId, Stage, system};
 use super::wire::{FromInit, FromLeash};
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::host::clock::boot_now;
 use crate::host::loopback_demo;
 use crate::host::packets::{Packet, Wait};

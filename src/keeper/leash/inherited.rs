@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fault::LeashError;
 use super::tether::{Ends, Leash, OpId, Stage, system};
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 use crate::host::inherited::{Descriptors, take};
 use crate::host::packets::Packets;
 use crate::host::process::Process;

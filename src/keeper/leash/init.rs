@@ -18,7 +18,7 @@ use super::launch::{Launch, launch};
 use super::namespace;
 use super::process::{Failure, bind_to_leash, request_realtime};
 use super::wire::{ExecRequest, FromInit};
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::host::loopback_demo;
 use crate::host::packets::{Packet, Packets, Wait};
 use crate::host::process::{Process, ProcessExit, ended_child, has_children, name_thread, reap_child, show_words};

@@ -46,7 +46,7 @@ pub use tether::{Ends, ExecSpec, Leash, OpId};
 
 use std::time::Duration;
 
-use crate::engine::profile::KERNEL_LATENESS;
+use crate::engine::base::profile::KERNEL_LATENESS;
 
 /// Time allowed for killing a namespace's processes once its leash has died.
 const KILL_TIME: Duration = Duration::from_millis(15);

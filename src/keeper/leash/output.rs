@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use super::fault::LeashError;
 use super::tether::system;
-use crate::engine::codec;
-use crate::engine::time::BootTime;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
 use crate::host::clock::boot_now;
 use crate::host::inherited::{Descriptors, take};
 use crate::host::packets::{Packets, Wait};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::fault::{ExecFault, SetupStep};
-use crate::engine::time::BootTime;
+use crate::engine::base::time::BootTime;
 use crate::keeper_protocol::Exit;
 use crate::resource::Credentials;
 

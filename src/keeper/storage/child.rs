@@ -9,8 +9,8 @@ use nix::unistd::Pid;
 
 use super::role::NO_DEADLINE;
 use super::{Order, TaskReport};
-use crate::engine::codec;
-use crate::engine::time::BootTime;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, ProcessExit};
 use crate::keeper::leash::wire::deadline_bytes;

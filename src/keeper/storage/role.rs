@@ -15,8 +15,8 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::{Pid, setsid};
 
 use super::{Act, Order, Task, TaskReport, bind, evict, filesystem, lun, network, paths, volumes};
-use crate::engine::codec;
-use crate::engine::time::BootTime;
+use crate::engine::base::codec;
+use crate::engine::base::time::BootTime;
 use crate::host::kill_timer::KillTimer;
 use crate::host::packets::{Packets, Wait};
 use crate::host::process::{Process, block_signals, die_with_parent, keep_children};

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use super::cluster::{DemoCluster, PACKAGE, WHOLE_WITHIN};
 use super::story;
-use crate::engine::event::EventKind;
+use crate::engine::reporting::event::EventKind;
 use crate::lab::moment::pause;
 use crate::lab::verdict::{FaultWindow, Verdict, judge};
 use crate::lab::{Direction, Moment, NodeProcess, Observer, PROBE_EVERY, WaitingClients, WaitingOutcome, wait_until};

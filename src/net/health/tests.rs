@@ -20,8 +20,8 @@ fn resource(keys: &str) -> Resource {
 /// Runs `check = { KEYS }`. The file `/file` has the given content.
 async fn run(keys: &str, file: &str, within: Duration) -> Result<(), String> {
     let result = match resource(keys).check.unwrap().question {
-        Question::Http(page) => http(&page, within).await,
-        Question::Request(check) => request(&check, &[("/file".to_owned(), file.to_owned())].into(), within).await,
+        CheckMethod::Http(page) => http(&page, within).await,
+        CheckMethod::Request(check) => request(&check, &[("/file".to_owned(), file.to_owned())].into(), within).await,
         other => panic!("{other:?}"),
     };
     assert!(!format!("{result:?}").contains("SECRET"), "{result:?}");

@@ -14,7 +14,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::{Bearer, ClientName, IdentityError, Subject};
-use crate::engine::state::Cluster;
+use crate::engine::model::state::Cluster;
 use crate::engine::{ClusterId, NodeId, WallMillis};
 use crate::package::NodeName;
 

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
-pub use crate::engine::operator::ClientName;
+pub use crate::engine::access::operator::ClientName;
 use crate::engine::{ClusterId, NodeId};
 
 pub mod authority;

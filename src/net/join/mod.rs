@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use super::datagram::Keys;
 use super::frame::{self, FrameError};
-use crate::engine::{ClusterId, Level, NodeId, Nonce, Profile, codec};
+use crate::engine::base::codec;
+use crate::engine::{ClusterId, Level, NodeId, Nonce, Profile};
 use crate::package::NodeName;
 
 mod client;
@@ -44,7 +45,7 @@ pub const VERSION: u32 = 1;
 /// own packages.
 pub const VERSION_WITNESS: u32 = 2;
 /// Further addresses a node may announce.
-pub const LINKS_MAX: usize = crate::engine::links::LINKS_MAX;
+pub const LINKS_MAX: usize = crate::engine::network::links::LINKS_MAX;
 /// Largest message of a joiner, in bytes.
 const REQUEST_MAX_BYTES: usize = 16 << 10;
 /// Largest message of a member, in bytes; a `Welcome` lists every member.

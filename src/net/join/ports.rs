@@ -117,7 +117,7 @@ mod tests {
 
     use super::*;
     use crate::engine::lease::Message;
-    use crate::engine::state::DatagramKey;
+    use crate::engine::model::state::DatagramKey;
     use crate::engine::{ClusterId, NodeId};
 
     const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

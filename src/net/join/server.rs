@@ -155,7 +155,7 @@ mod tests {
 
     use super::super::ANSWER_MAX_BYTES;
     use super::*;
-    use crate::engine::state::DatagramKey;
+    use crate::engine::model::state::DatagramKey;
     use crate::engine::{ClusterId, Level, NodeId, Nonce};
     use crate::net::datagram::Keys;
     use crate::package::NodeName;

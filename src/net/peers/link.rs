@@ -22,7 +22,7 @@ use super::{BODY_MAX_BYTES, Patience, REFUSAL_MAX_BYTES, reply};
 use crate::engine::NodeId;
 use crate::net::frame::{self, FrameError};
 use crate::net::identity::Bearer;
-use crate::net::removed::{Removed, Told};
+use crate::net::removed::{RemovalNotice, Removed};
 use crate::net::tls::{self, ClientStream, Service};
 use crate::raft::peers::{PeerCall, PeerError};
 
@@ -71,7 +71,7 @@ impl Connection {
 pub(super) struct RemovalWatch {
     pub(super) me: Bearer,
     /// Receives the removal notification.
-    pub(super) removal_signal: Arc<Told>,
+    pub(super) removal_signal: Arc<RemovalNotice>,
 }
 
 impl RemovalWatch {

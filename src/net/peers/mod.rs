@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::identity::Credentials;
-use super::removed::{Removed, Told};
+use super::removed::{RemovalNotice, Removed};
 use super::tls::{self, Expect, Service};
 use crate::engine::{NodeId, Profile};
 use crate::raft::peers::{PeerCall, PeerError, Peers};
@@ -109,7 +109,7 @@ pub struct TlsPeers(Arc<Inner>);
 struct Inner {
     credentials: Arc<Credentials>,
     timeouts: Patience,
-    removal_signal: Arc<Told>,
+    removal_signal: Arc<RemovalNotice>,
     addresses: Arc<Addresses>,
     refusals: Arc<Refusals>,
     links: Mutex<BTreeMap<(NodeId, CallClass), Arc<Link>>>,

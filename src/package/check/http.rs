@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::{Page, Question};
+use super::{CheckMethod, Page};
 use crate::package::Thing;
 use crate::package::kind::MASK;
 use crate::package::secret::Secret;
@@ -69,10 +69,10 @@ impl From<Page> for HttpCheck {
 
 impl HttpCheck {
     /// Uses the encoding of level 2 whenever it is sufficient.
-    pub(super) fn into_question(self) -> Question {
+    pub(super) fn into_question(self) -> CheckMethod {
         let status = self.status.first().map_or(0, |(low, _)| *low);
         let page = Page { address: self.address, path: self.path.clone(), status };
-        if Self::from(page.clone()) == self { Question::Http(page) } else { Question::Request(Box::new(self)) }
+        if Self::from(page.clone()) == self { CheckMethod::Http(page) } else { CheckMethod::Request(Box::new(self)) }
     }
 
     pub(crate) fn scheme(&self) -> &'static str {

@@ -176,7 +176,7 @@ pub(super) fn read_persistent(
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::codec;
+    use crate::engine::base::codec;
     use crate::package::{Package, parse, to_toml};
 
     fn read(lines: &str) -> Result<Package, String> {

@@ -4,7 +4,7 @@ use toml::de::DeValue;
 
 use super::resource::TIMEOUT_MAX;
 use super::{reread, tables};
-use crate::package::{Advice, Package, Question, check};
+use crate::package::{Advice, CheckMethod, Package, check};
 
 /// Raises the timeouts that `text` omits to the longest recommendation from any node. Returns a description of each
 /// change.
@@ -19,7 +19,7 @@ pub fn take_advice(text: &str, package: &mut Package, advice: &[Advice]) -> Vec<
             Some(DeValue::Table(check)) => check.get("timeout").is_some(),
             other => other.is_some(),
         };
-        let own_check = resource.check.as_mut().filter(|check| check.question == Question::Own);
+        let own_check = resource.check.as_mut().filter(|check| check.question == CheckMethod::Own);
         let times = [
             ("start_timeout", has("start_timeout"), TIMEOUT_MAX, Some(&mut resource.start_timeout)),
             ("stop_timeout", has("stop_timeout"), TIMEOUT_MAX, Some(&mut resource.stop_timeout)),

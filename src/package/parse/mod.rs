@@ -25,7 +25,7 @@ use super::file::sheet::too_large;
 use super::file::{Diagnostics, Keys, Sheet};
 use super::problem::{Problems, quoted};
 use super::text::to_toml;
-use super::{Constraints, Finding, NodeName, Package, PackageName, constraints, foreign, ping};
+use super::{Constraints, NodeName, NodeProblem, Package, PackageName, constraints, foreign, ping};
 
 /// Keys of the file outside its resources.
 pub const KEYS: &[&str] = &[
@@ -110,14 +110,19 @@ pub fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
         name,
         description,
         nodes,
-        wishes: draft.constraints,
+        constraints: draft.constraints,
         resources,
     })
 }
 
 /// Combines a file's own problems with the nodes' findings, each at its position. Returns `None` if there are none.
 /// `found` pairs each finding with the nodes that reported it, and `strangers` are listed nodes that are not members.
-pub fn located(file_name: &str, text: &str, found: &[(String, Finding)], strangers: &[&NodeName]) -> Option<Problems> {
+pub fn located(
+    file_name: &str,
+    text: &str,
+    found: &[(String, NodeProblem)],
+    strangers: &[&NodeName],
+) -> Option<Problems> {
     let sheet = reread(file_name, text)?;
     let table = sheet.table();
     let tables = tables(&table);
@@ -190,7 +195,7 @@ impl Draft {
         let name = self.name?;
         let description = self.description;
         let constraints = self.constraints;
-        Some(Package { name, description, nodes: nodes?, wishes: constraints, resources: resources? })
+        Some(Package { name, description, nodes: nodes?, constraints, resources: resources? })
     }
 }
 

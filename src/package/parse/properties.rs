@@ -10,8 +10,8 @@ use crate::package::kind::Options;
 use crate::package::kind::program;
 use crate::package::parse::{RESOURCES_MAX, parse, resource};
 use crate::package::{
-    Check, Constraints, FilesystemResource, IpResource, Kind, LunResource, Millis, NodeName, OcfResource, On, Package,
-    PackageName, Page, ProgramResource, Question, Resource, ResourceName, ScriptResource, SystemdResource,
+    Check, CheckMethod, Constraints, FilesystemResource, IpResource, Kind, LunResource, Millis, NodeName, OcfResource,
+    On, Package, PackageName, Page, ProgramResource, Resource, ResourceName, ScriptResource, SystemdResource,
     VolumeGroupResource, check, to_toml,
 };
 
@@ -122,8 +122,8 @@ fn a_check() -> impl Strategy<Value = Option<Check>> {
     let address = || (any::<std::net::IpAddr>(), 1..=u16::MAX).prop_map(std::net::SocketAddr::from);
     let page = (address(), "/[a-z0-9/._?=&%-]{0,20}", 100..600_u16);
     let question = prop_oneof![
-        address().prop_map(Question::Tcp),
-        page.prop_map(|(address, path, status)| Question::Http(Page { address, path, status })),
+        address().prop_map(CheckMethod::Tcp),
+        page.prop_map(|(address, path, status)| CheckMethod::Http(Page { address, path, status })),
     ];
     let times = (millis(Millis(100), Millis::from_secs(60)), millis(Millis(10), Millis::from_secs(60)));
     let check = (question, times, 1..=100_u32);
@@ -141,7 +141,7 @@ fn a_resource() -> impl Strategy<Value = Resource> {
     let drawn = (name(), any::<bool>(), timeout(), timeout(), a_check(), kind, any::<bool>());
     drawn.prop_map(|(name, everywhere, start_timeout, stop_timeout, check, kind, unfenced)| {
         let on = if everywhere && kind.schema().has_processes { On::EveryNode } else { On::Owner };
-        let own = || Check { question: Question::Own, every: Millis(10_000), timeout: Millis(5000), failures: 3 };
+        let own = || Check { question: CheckMethod::Own, every: Millis(10_000), timeout: Millis(5000), failures: 3 };
         let check = check.or_else(|| kind.schema().asks_itself.then(own));
         let options = Options { unfenced, ..Options::default() }.applied_to(&kind);
         Resource { name: ResourceName::new(name).unwrap(), on, start_timeout, stop_timeout, check, kind, options }
@@ -172,7 +172,7 @@ fn package() -> impl Strategy<Value = Package> {
             name: PackageName::new(name).unwrap(),
             description,
             nodes: nodes.into_iter().map(|n| NodeName::new(n).unwrap()).collect(),
-            wishes: Constraints::default(),
+            constraints: Constraints::default(),
             resources,
         }
     })

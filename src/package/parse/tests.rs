@@ -196,7 +196,7 @@ fn findings_for_the_valid_part_of_a_file_are_merged_in_line_order() {
     let sound = parse_sound_part(text, &name).unwrap();
     assert_eq!((&sound.name, &sound.nodes[..]), (&name, &[n1, n9.clone()][..]));
     assert_eq!(sound.resources.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["program"]);
-    let found = Finding {
+    let found = NodeProblem {
         resource: sound.resources[0].name.clone(),
         key: "command".to_owned(),
         what: "there is no /x".to_owned(),
@@ -212,7 +212,7 @@ fn findings_for_the_valid_part_of_a_file_are_merged_in_line_order() {
 #[test]
 fn a_finding_is_located_correctly_after_a_resource_that_is_not_a_table() {
     let text = "name = \"p\"\nnodes = [\"n1\"]\nresource = [\n\"x\",\n{ kind = \"program\", command = [\"/x\"] },\n]\n";
-    let found = Finding {
+    let found = NodeProblem {
         resource: ResourceName::new("program").unwrap(),
         key: "command".to_owned(),
         what: "there is no /x".to_owned(),

@@ -15,7 +15,7 @@ use super::types::{
 };
 use crate::engine::Applied;
 use crate::engine::lease::Rules;
-use crate::engine::recent::RecentEvents;
+use crate::engine::reporting::recent::RecentEvents;
 use crate::raft::applied::AppliedState;
 use crate::raft::compact::LOOK_EVERY;
 use crate::raft::feed::Feed;

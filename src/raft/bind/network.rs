@@ -18,7 +18,7 @@ use super::disk_time::DiskTime;
 use super::types::{RaftSnapshot, RaftVote, Types, log_id, mark, record, vote, vote_of};
 use super::wire::{Answer, Append, Appended, Ask, Asked, SnapshotPart, SnapshotTaken, Transfer, Transferred};
 use crate::engine::NodeId;
-use crate::engine::codec::{decode, encode};
+use crate::engine::base::codec::{decode, encode};
 use crate::raft::compact::Sendings;
 use crate::raft::peers::{PeerCall, PeerError, Peers};
 use crate::raft::record::{Member, Vote};

@@ -13,7 +13,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::command::Entry;
+use crate::engine::model::command::Entry;
 use crate::engine::{NodeId, Reply};
 use crate::raft::record::{LogMark, LogRecord, Member, Membership, Payload, Vote};
 use crate::raft::store::snapshot::{SnapshotFile, SnapshotHead};

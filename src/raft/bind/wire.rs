@@ -1,4 +1,4 @@
-//! Raft RPC messages. They are encoded by `engine::codec` and contain no openraft types.
+//! Raft RPC messages. They are encoded by `engine::base::codec` and contain no openraft types.
 
 use serde::{Deserialize, Serialize};
 

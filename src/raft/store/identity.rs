@@ -19,7 +19,7 @@ use super::snapshot::{Snapshot, SnapshotFiles};
 use super::tail::{Tail, TailFile};
 use super::{Table, Write, key, snapshot};
 use crate::atomic_file::AtomicFile;
-use crate::engine::codec::seal;
+use crate::engine::base::codec::seal;
 use crate::engine::{ClusterId, NodeId, Profile};
 use crate::raft::record::Vote;
 

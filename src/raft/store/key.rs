@@ -4,7 +4,7 @@
 //! shows whether the reassembled entry is complete.
 
 use super::Write;
-use crate::engine::codec::seal;
+use crate::engine::base::codec::seal;
 use crate::raft::record::LogRecord;
 
 /// Largest value stored. sled keeps up to 17 values in a page and writes pages of more than 128 KiB into files that it

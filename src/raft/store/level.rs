@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::sealed;
 use super::snapshot::Snapshot;
-use crate::engine::level::program_version;
+use crate::engine::model::level::program_version;
 use crate::engine::{Command, Level};
 use crate::raft::record::{LogRecord, Payload};
 

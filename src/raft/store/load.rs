@@ -17,7 +17,7 @@ use super::log::{Held, LogStore};
 use super::snapshot::{Snapshot, SnapshotFiles};
 use super::tail::{Tail, TailFile};
 use super::writer::{Purged, Writer};
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
 const REJOIN: &str = "Any other voters still hold every committed write. Do not reuse this node's ID with an empty \

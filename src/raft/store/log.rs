@@ -14,7 +14,7 @@ use super::load::Loaded;
 use super::tail::Tail;
 use super::writer::{Done, GROUP_BYTES, Op, Purged, TRUNCATED_AT_ONCE, TailStep, WriterQueue};
 use super::{Write, key};
-use crate::engine::codec::seal;
+use crate::engine::base::codec::seal;
 use crate::raft::record::{LogMark, LogRecord, Vote};
 
 /// A log entry in memory, with its size accounting.

@@ -1,4 +1,4 @@
-//! Streams values to and from files in the sealed format of `engine::codec`, avoiding a second copy in memory.
+//! Streams values to and from files in the sealed format of `engine::base::codec`, avoiding a second copy in memory.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::disk::{Disk, Part};
-use crate::engine::codec::{DecodeError, ENVELOPE_BYTES, VERSION};
+use crate::engine::base::codec::{DecodeError, ENVELOPE_BYTES, VERSION};
 
 /// The size of the buffers for reading and writing.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -121,7 +121,7 @@ impl Read for OffsetReader<'_> {
 mod tests {
     use super::super::disk::RealDisk;
     use super::*;
-    use crate::engine::codec;
+    use crate::engine::base::codec;
 
     #[test]
     fn file_matches_the_codec_format_and_damage_is_refused() {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, Part, settle, sync_directory};
 use super::identity::FILE_MODE;
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::raft::record::{LogMark, Vote};
 
 const FILE: &str = "tail";

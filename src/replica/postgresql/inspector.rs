@@ -22,7 +22,7 @@ use crate::package::kind::{
     VERSION_KEY, VERSION_MIN,
 };
 use crate::package::problem::quoted;
-use crate::package::{Finding, ResourceName};
+use crate::package::{NodeProblem, ResourceName};
 
 /// Settings of a running server that its files would not reproduce.
 const OPTIONS: &str =
@@ -37,7 +37,7 @@ pub(in crate::replica) fn findings(
     resource: &ResourceName,
     database: &PostgresqlResource,
     nodes: usize,
-) -> Vec<Finding> {
+) -> Vec<NodeProblem> {
     let mut inspector = Inspector { resource, database, nodes, findings: Vec::new() };
     if let Err(error) = inspector.inspect() {
         inspector.add("kind", format!("{error:#}"), "correct the PostgreSQL installation on that node");
@@ -49,13 +49,13 @@ struct Inspector<'a> {
     resource: &'a ResourceName,
     database: &'a PostgresqlResource,
     nodes: usize,
-    findings: Vec<Finding>,
+    findings: Vec<NodeProblem>,
 }
 
 impl Inspector<'_> {
-    fn add(&mut self, key: &str, what: String, remedy: &str) -> &mut Finding {
+    fn add(&mut self, key: &str, what: String, remedy: &str) -> &mut NodeProblem {
         let resource = self.resource.clone();
-        self.findings.push_mut(Finding {
+        self.findings.push_mut(NodeProblem {
             resource,
             key: key.to_owned(),
             what,
@@ -166,7 +166,7 @@ impl Inspector<'_> {
         }
         if site.directory.requests_recovery() {
             let remedy = "to keep this data, halt the package and run `pkgctl replica seed` with --accept-loss";
-            self.findings.push(Finding::warning(
+            self.findings.push(NodeProblem::warning(
                 self.resource.clone(),
                 RESTORE_KEY,
                 "the data is a restored backup or has a recovery.signal",
@@ -222,7 +222,7 @@ impl Inspector<'_> {
             _ => return,
         };
         let remedy = "use the method md5, which accepts both kinds of password, or set those passwords again";
-        self.findings.push(Finding::warning(self.resource.clone(), HBA_KEY, &what, remedy));
+        self.findings.push(NodeProblem::warning(self.resource.clone(), HBA_KEY, &what, remedy));
     }
 
     async fn configuration(&mut self, site: &Installation) -> Result<()> {
@@ -276,7 +276,7 @@ impl Inspector<'_> {
         for (name, value) in TARGETS.into_iter().zip(values) {
             if let Some((problem, remedy)) = objection(name, &value, self.nodes) {
                 let what = format!("{name} {problem}");
-                self.findings.push(Finding::warning(self.resource.clone(), TARGET_KEY, &what, &remedy));
+                self.findings.push(NodeProblem::warning(self.resource.clone(), TARGET_KEY, &what, &remedy));
             }
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! If the promotion is interrupted, those files must go again, because a replica tries to follow the highest one.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::time::Duration;
 
@@ -106,28 +107,35 @@ impl Postgresql {
         let Some(own) = self.shared.details.borrow().timeline.filter(|own| *own < recorded) else { return };
         let search = &mut self.leadership.later_timelines;
         if let Some(running) = &mut search.running {
-            let Some(result) = running.now_or_never() else { return };
+            let Some(found) = running.now_or_never() else { return };
             search.running = None;
-            search.warning = result.ok().flatten().map(|timeline| {
-                let what = format!(
-                    "a server that was promoted outside pkgctl has left {} in the WAL archive, so restores miss the \
-                     primary's timeline {own}",
-                    history_name(timeline)
-                );
-                let remedy = format!(
-                    "move the package to a replica, which starts a higher timeline; `pkgctl why {}` shows whether one \
-                     can take over",
-                    self.package
-                );
-                Warning::new(true, what, remedy)
-            });
+            search.warning = found.ok().flatten().map(|timeline| later_timeline_warning(&self.package, own, timeline));
             self.survey.repeat();
         }
-        if search.searched.is_none_or(|(timeline, at)| timeline != recorded || at + CHECK_EVERY <= boot_now()) {
+        if search.is_due(recorded) {
             search.searched = Some((recorded, boot_now()));
             search.running = Some(in_background(first_archived(self.site.clone(), own + 1, recorded)));
         }
     }
+}
+
+impl LaterTimelines {
+    /// A search is repeated periodically, and as soon as the recorded timeline changes.
+    fn is_due(&self, recorded: u32) -> bool {
+        self.searched.is_none_or(|(timeline, at)| timeline != recorded || at + CHECK_EVERY <= boot_now())
+    }
+}
+
+fn later_timeline_warning(package: &impl Display, own: u32, later: u32) -> Warning {
+    let what = format!(
+        "a server that was promoted outside pkgctl has left {} in the WAL archive, so restores miss the primary's timeline \
+         {own}",
+        history_name(later)
+    );
+    let remedy = format!(
+        "move the package to a replica, which starts a higher timeline; `pkgctl why {package}` shows whether one can take over"
+    );
+    Warning::new(true, what, remedy)
 }
 
 async fn first_archived(site: Installation, from: u32, to: u32) -> Result<Option<u32>> {

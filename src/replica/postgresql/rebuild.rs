@@ -20,7 +20,7 @@ use super::wal::{Control, ControlState};
 use super::write_monitor::ensure_intact;
 use super::{Postgresql, adoption, origin, own_files, relations, space};
 use crate::engine::LogIndex;
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 use crate::engine::replication::{Content, Orders, Rebuild, Upstream};
 use crate::host::clock::{boot_now, wall_now};
 use crate::replica::driver::{Fatal, SOON, STEADY, log};

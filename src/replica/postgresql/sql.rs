@@ -12,7 +12,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::installation::Installation;
-use crate::engine::output::quoted;
+use crate::engine::reporting::output::quoted;
 
 /// Overrides settings of the user's that would block these sessions, or log their statements and the password. Event triggers
 /// are skipped, because they can fail with this `search_path`.

@@ -11,8 +11,8 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::reading::Reading;
-use crate::engine::output::quoted;
 use crate::engine::replication::ServerAddress;
+use crate::engine::reporting::output::quoted;
 
 /// Where a server listens, and how to log in.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::engine::output::quoted;
+use crate::engine::reporting::output::quoted;
 use crate::package::kind::{MASK, RedisResource};
 use crate::replica::driver::STEADY;
 use crate::resource::Credentials;

@@ -12,7 +12,7 @@ use super::other_servers::{block_on, configured_connection, read_server, search}
 use super::process::{self, Output, Process};
 use crate::engine::replication::{ServerSearch, client_addresses};
 use crate::package::kind::{PASSWORD_KEY, RUNNING_SERVER_KEY, RedisResource};
-use crate::package::{Finding, Package, ResourceName};
+use crate::package::{NodeProblem, Package, ResourceName};
 use crate::replica::tool;
 use crate::resource::Credentials;
 
@@ -76,7 +76,7 @@ impl Unmet {
         }
     }
 
-    fn finding(&self, resource: &ResourceName, redis: &RedisResource) -> Finding {
+    fn finding(&self, resource: &ResourceName, redis: &RedisResource) -> NodeProblem {
         let key = match self {
             Self::Version(_) => "server",
             Self::NotPersistent => "persistent",
@@ -92,7 +92,7 @@ impl Unmet {
             | Self::Renamed(_)
             | Self::NotBound(_) => "config",
         };
-        Finding {
+        NodeProblem {
             resource: resource.clone(),
             key: key.to_owned(),
             what: self.to_string(),
@@ -146,10 +146,14 @@ fn major_version(banner: &str) -> Option<u32> {
 }
 
 /// The obstacles to running the resource of `package` on this node.
-pub(in crate::replica) fn findings(resource: &ResourceName, redis: &RedisResource, package: &Package) -> Vec<Finding> {
+pub(in crate::replica) fn findings(
+    resource: &ResourceName,
+    redis: &RedisResource,
+    package: &Package,
+) -> Vec<NodeProblem> {
     match inspect(redis, package) {
         Ok(unmet) => unmet.iter().map(|unmet| unmet.finding(resource, redis)).collect(),
-        Err(error) => vec![Finding {
+        Err(error) => vec![NodeProblem {
             resource: resource.clone(),
             key: "config".to_owned(),
             what: format!("{error:#}"),

@@ -264,7 +264,7 @@ mod tests {
 
     use super::*;
     use crate::engine::lease::Message;
-    use crate::engine::state::DatagramKey;
+    use crate::engine::model::state::DatagramKey;
     use crate::engine::{NodeId, Nonce};
     use crate::host::packets::watched;
     use crate::host::shared_port::{Arrived, SharedPort};

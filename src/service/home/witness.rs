@@ -33,7 +33,7 @@ use crate::cli::print::Out;
 use crate::cli::profile::ProfileArg;
 use crate::cli::report;
 use crate::config::REMOVAL_FILE;
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 use crate::host::clock::boot_now;
 use crate::host::own_files;
 use crate::net::tls::short_name;

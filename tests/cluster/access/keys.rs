@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use pkgctl::engine::base::codec;
 use pkgctl::engine::lease::Message;
-use pkgctl::engine::state::DatagramKey;
-use pkgctl::engine::{ClusterId, NodeId, Nonce, codec};
+use pkgctl::engine::model::state::DatagramKey;
+use pkgctl::engine::{ClusterId, NodeId, Nonce};
 use pkgctl::lab::Direction;
 use pkgctl::net::datagram::{JOINER, Keys, open, seal};
 use serde::Deserialize;

@@ -73,7 +73,8 @@ fn a_forced_stop_is_reported_by_the_command_the_log_and_the_history() {
         assert!(forced.len() == 1 && forced[0]["node"] == node && forced[0]["resource"] == "program", "{answer}");
     }
     let events: Vec<_> = serde_json::from_value(bench.package()["events"].clone()).unwrap();
-    let notices = pkgctl::engine::notice::Choice::default().notices(events.iter(), pkgctl::engine::LogIndex(0));
+    let notices =
+        pkgctl::engine::reporting::notice::Choice::default().notices(events.iter(), pkgctl::engine::LogIndex(0));
     assert_eq!(notices.iter().filter(|notice| notice.events.contains("forced")).count(), 3, "{notices:?}");
     assert!(events.iter().any(|event| event.why.to_string() == "n1 stopped the package by force"), "{events:?}");
 }

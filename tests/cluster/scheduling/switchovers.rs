@@ -89,7 +89,8 @@ fn a_missing_program_is_noticed_in_the_background_and_force_overrides_the_prefli
     bench.until("status warns of the standby", warns);
     let detail: Value = serde_json::from_str(&bench.ctl("n1", &["--json", "status", "app"])).unwrap();
     let events: Vec<_> = serde_json::from_value(detail["events"].clone()).unwrap();
-    let notices = pkgctl::engine::notice::Choice::default().notices(events.iter(), pkgctl::engine::LogIndex(0));
+    let notices =
+        pkgctl::engine::reporting::notice::Choice::default().notices(events.iter(), pkgctl::engine::LogIndex(0));
     assert!(notices.iter().any(|notice| notice.sentence.contains("n2 cannot start the package")), "{notices:?}");
     fails(&bench, &["move", "db"], 4, "would leave the dependent package 'app' down");
     symlink("/bin/sleep", &path).unwrap();

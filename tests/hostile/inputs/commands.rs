@@ -1,8 +1,9 @@
 //! Replicated commands, from proposals or from the log.
 
+use pkgctl::engine::base::codec;
 use pkgctl::engine::check::consistent;
-use pkgctl::engine::command::Entry;
-use pkgctl::engine::{LogIndex, State, apply, codec};
+use pkgctl::engine::model::command::Entry;
+use pkgctl::engine::{LogIndex, State, apply};
 
 use super::scene;
 

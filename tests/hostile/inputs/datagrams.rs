@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use pkgctl::engine::base::codec;
 use pkgctl::engine::lease::{Message, Refusal};
-use pkgctl::engine::state::DatagramKey;
-use pkgctl::engine::{ClusterId, Incarnation, NodeId, Nonce, SessionId, SetId, codec};
+use pkgctl::engine::model::state::DatagramKey;
+use pkgctl::engine::{ClusterId, Incarnation, NodeId, Nonce, SessionId, SetId};
 use pkgctl::net::datagram::{Keys, MAX_BYTES, open, seal};
 use pkgctl::package::Millis;
 

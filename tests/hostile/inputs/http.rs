@@ -17,10 +17,10 @@ use pkgctl::api::routes::{LocalBackend, local_routes, routes};
 use pkgctl::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, StandalonePlan, StandaloneRequest};
 use pkgctl::api::types::{Examined, Failure, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use pkgctl::engine::check::consistent;
-use pkgctl::engine::fence::call::{FenceAsk, FenceSaid};
 use pkgctl::engine::kv::Range;
-use pkgctl::engine::planner::Note;
-use pkgctl::engine::scan::{EventStream, Scan};
+use pkgctl::engine::membership::fence::call::{CommandOutcome, FenceAsk};
+use pkgctl::engine::reporting::scan::{EventStream, Scan};
+use pkgctl::engine::scheduling::planner::Note;
 use pkgctl::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis, apply};
 use pkgctl::net::http::{Caller, serve_stream};
 use pkgctl::net::identity::Authority;
@@ -55,12 +55,12 @@ impl Backend for StubBackend {
     async fn submit(&self, command: Command, by: String) -> Result<(LogIndex, Reply), BackendError> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let index = LogIndex(state.applied.0 + 1);
-        let entry = pkgctl::engine::command::Entry { by, ..scene::entry(command) };
+        let entry = pkgctl::engine::model::command::Entry { by, ..scene::entry(command) };
         Ok((index, apply(&mut state, index, &entry).reply))
     }
 
-    async fn fence_ask(&self, _: NodeId, _: FenceAsk) -> FenceSaid {
-        FenceSaid::Absent
+    async fn fence_ask(&self, _: NodeId, _: FenceAsk) -> CommandOutcome {
+        CommandOutcome::Absent
     }
 
     async fn examine(&self, _: Package) -> Vec<Examined> {

@@ -3,7 +3,8 @@
 
 use std::net::SocketAddr;
 
-use pkgctl::engine::{ClusterId, NodeId, codec};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::{ClusterId, NodeId};
 use pkgctl::net::frame;
 use pkgctl::net::introduction::{
     Invitation, Invited, Newcomer, Purpose, SharedSecret, Side, ToCaller, ToListener, Tokens, Transcript, VERSION,

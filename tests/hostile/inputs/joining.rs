@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use pkgctl::engine::{Level, NodeId, Nonce, codec};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::{Level, NodeId, Nonce};
 use pkgctl::net::frame;
 use pkgctl::net::identity::{Authority, Bearer};
 use pkgctl::net::join::{JoinRequest, JoinService, KeeperPort, ToJoiner, ToMember, VERSION, Welcome, answer_to, serve};

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use pkgctl::engine::frame::{Frames, encode};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::base::frame::{Frames, encode};
+use pkgctl::engine::base::time::BootTime;
 use pkgctl::engine::lease::{Fact, Learn, Message, Rules};
-use pkgctl::engine::time::BootTime;
 use pkgctl::engine::{
-    ClusterId, HolderTime, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, VoterTime, codec,
+    ClusterId, HolderTime, Incarnation, LogIndex, NodeId, Nonce, Profile, SessionId, SetId, Token, VoterTime,
 };
 use pkgctl::keeper::core::{Core, Effect, Enforcement, Input, Now, Settings};
 use pkgctl::keeper::leash::wire::{ExecRequest, FromInit, FromLeash, deadline, deadline_bytes};

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pkgctl::engine::command::Entry;
-use pkgctl::engine::{NodeId, codec};
+use pkgctl::engine::NodeId;
+use pkgctl::engine::base::codec;
+use pkgctl::engine::model::command::Entry;
 use pkgctl::net::frame::{self, FrameError};
 use pkgctl::net::listener::Standing;
 use pkgctl::net::peers::serve;

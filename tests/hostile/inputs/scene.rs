@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-use pkgctl::engine::command::{Entry, NewNode, StopScope};
-use pkgctl::engine::state::{Cluster, DatagramKey};
+use pkgctl::engine::model::command::{Entry, NewNode, StopScope};
+use pkgctl::engine::model::state::{Cluster, DatagramKey};
 use pkgctl::engine::{
     ClusterId, Command, FOUNDER, LogIndex, NodeId, Nonce, Profile, State, WallMillis, apply, apply_membership,
 };

@@ -7,7 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
-use pkgctl::engine::{NodeId, Profile, codec};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::{NodeId, Profile};
 use pkgctl::raft::record::{LogMark, LogRecord, Vote};
 use pkgctl::raft::store::disk::{Disk, Part};
 use pkgctl::raft::store::load::{OpenError, OpenStore, open};

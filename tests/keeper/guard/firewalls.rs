@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use pkgctl::engine::profile::lease_length;
+use pkgctl::engine::base::profile::lease_length;
 use pkgctl::host::netlink::nft::{Nft, Path, element};
 use pkgctl::package::Millis;
 

@@ -15,7 +15,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use pkgctl::engine::profile::lease_length;
+use pkgctl::engine::base::profile::lease_length;
 use pkgctl::engine::{HolderTime, SessionId, Token};
 use pkgctl::keeper::ip::{AddressAction, Clock, IpEvent, IpWorker, Lease, Order, Setup};
 use pkgctl::keeper_protocol::Place;

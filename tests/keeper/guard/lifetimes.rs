@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pkgctl::engine::profile::lease_length;
+use pkgctl::engine::base::profile::lease_length;
 use pkgctl::host::netlink::nft::{Nft, Shape};
 use pkgctl::host::netlink::socket::{Protocol, Socket};
 use pkgctl::host::netlink::watch::{Change, change_of};

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use pkgctl::engine::profile::lease_length;
+use pkgctl::engine::base::profile::lease_length;
 use pkgctl::host::arp;
 use pkgctl::host::netlink::nft::Nft;
 use pkgctl::host::netlink::route::Route;

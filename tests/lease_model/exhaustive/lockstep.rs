@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pkgctl::engine::apply::apply_under;
-use pkgctl::engine::command::Entry;
-use pkgctl::engine::event::Timeline;
 use pkgctl::engine::lease::{
     Fact as LogFact, Holder, Knowledge, Learn, Message, Notice, Promiser, Retirement, Rule, Rules,
 };
-use pkgctl::engine::state::{Cluster, Node, Session, State, VoterLife};
+use pkgctl::engine::model::command::Entry;
+use pkgctl::engine::model::state::{Cluster, Node, Session, State, VoterLife};
+use pkgctl::engine::reporting::event::Timeline;
 use pkgctl::engine::{
     ClusterId, Command, HolderTime, Incarnation, LogIndex, NodeId, Nonce, Profile, Reply, SessionId, SetId, VoterTime,
     WallMillis,

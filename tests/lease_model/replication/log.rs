@@ -3,9 +3,9 @@
 use std::assert_matches;
 use std::collections::BTreeMap;
 
-use pkgctl::engine::command::{Entry, NewNode, ReleaseOutcome};
+use pkgctl::engine::model::command::{Entry, NewNode, ReleaseOutcome};
+use pkgctl::engine::model::state::{Cluster, DatagramKey};
 use pkgctl::engine::replication::{Binding, Change, CopyId, Password, Replica, Replication, SyncState, orders};
-use pkgctl::engine::state::{Cluster, DatagramKey};
 use pkgctl::engine::{
     ClusterId, Command, Level, LogIndex, NodeId, Nonce, Profile, Reply, State, Token, WallMillis, apply,
     apply_membership,

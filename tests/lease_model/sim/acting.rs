@@ -3,7 +3,7 @@
 
 use pkgctl::engine::check::{ActivityPeriod, one_actor};
 use pkgctl::engine::lease::Rule;
-use pkgctl::engine::supervisor::{Duty, duty};
+use pkgctl::engine::lifecycle::supervisor::{Duty, duty};
 use pkgctl::engine::{Token, WallMillis};
 use pkgctl::package::PackageName;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pkgctl::engine::lease::{Collector, Message, Retirement, majority};
-use pkgctl::engine::planner::{Agreement, Observations, Step, plan};
+use pkgctl::engine::scheduling::planner::{Agreement, Observations, Step, plan};
 use pkgctl::engine::{Incarnation, NodeId, Nonce, SessionId, SetId, VoterTime, WallMillis};
 
 use super::MS;

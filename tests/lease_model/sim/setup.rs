@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use pkgctl::engine::command::{Entry, NewNode};
-use pkgctl::engine::state::{Cluster, DatagramKey, State};
+use pkgctl::engine::model::command::{Entry, NewNode};
+use pkgctl::engine::model::state::{Cluster, DatagramKey, State};
 use pkgctl::engine::{ClusterId, Command, NodeId, Nonce, Profile, WallMillis};
 use pkgctl::package::{
     Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, Resource, ResourceName,
@@ -48,7 +48,7 @@ fn definition(nodes: usize) -> Package {
         name: package(),
         description: String::new(),
         nodes: (0..nodes).map(name).collect(),
-        wishes: Constraints::default(),
+        constraints: Constraints::default(),
         resources: vec![resource],
     }
 }

@@ -1,8 +1,8 @@
 //! A node's handling of datagrams, log entries and timeouts.
 
-use pkgctl::engine::command::ReleaseOutcome;
 use pkgctl::engine::lease::{Holder, Knowledge, Learn, Message, Notice};
-use pkgctl::engine::supervisor::{Duty, duty};
+use pkgctl::engine::lifecycle::supervisor::{Duty, duty};
+use pkgctl::engine::model::command::ReleaseOutcome;
 use pkgctl::engine::{Command, LogIndex, Nonce, SessionId};
 use pkgctl::package::PackageName;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pkgctl::engine::check::{ActivityPeriod, consistent, equal_states, one_actor, tokens_rise};
-use pkgctl::engine::command::Entry;
 use pkgctl::engine::lease::{Message, Rule, Rules};
+use pkgctl::engine::model::command::Entry;
 use pkgctl::engine::{Command, LogIndex, NodeId, State, WallMillis, apply_membership};
 
 use super::faults::Fault;

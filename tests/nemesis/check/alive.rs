@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use pkgctl::api::types::Status;
-use pkgctl::engine::state::Desired;
-use pkgctl::engine::view::PackageView;
+use pkgctl::engine::model::state::Desired;
+use pkgctl::engine::reporting::view::PackageView;
 use pkgctl::lab::wait_until;
 
 use crate::api_client::{ApiClient, Response};

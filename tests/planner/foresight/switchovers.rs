@@ -4,8 +4,8 @@
 
 use std::assert_matches;
 
-use pkgctl::engine::placement::Barred;
-use pkgctl::engine::preflight::targets;
+use pkgctl::engine::scheduling::placement::ExcludedNodes;
+use pkgctl::engine::scheduling::preflight::targets;
 use pkgctl::package::Failback;
 
 use super::*;
@@ -16,7 +16,7 @@ const REGRESSION_SEEDS: [u64; 8] = [939, 1159, 1518, 1724, 1995, 2265, 2275, 241
 
 impl World {
     fn running(&self) -> BTreeSet<PackageName> {
-        let runs = |report: &pkgctl::engine::state::PhaseReport| report.phase == Phase::Running;
+        let runs = |report: &pkgctl::engine::model::state::PhaseReport| report.phase == Phase::Running;
         let all = self.state.packages.iter().filter(|(_, entry)| entry.report.as_ref().is_some_and(runs));
         all.map(|(name, _)| name.clone()).collect()
     }
@@ -35,7 +35,7 @@ impl World {
     fn request_move(&mut self, package: &PackageName, to: NodeId) -> bool {
         let entry = &self.state.packages[package];
         let Some(token) = entry.owner.as_ref().map(|owner| owner.token) else { return false };
-        targets(&self.state, entry, &Barred::default()).candidates.iter().any(|target| target.node == to)
+        targets(&self.state, entry, &ExcludedNodes::default()).candidates.iter().any(|target| target.node == to)
             && self.commit(Command::MovePackage { package: package.clone(), token, to, why: "asked".into() })
                 == Reply::Done
     }
@@ -47,7 +47,7 @@ impl World {
             0..3 => drop(self.request_move(&package, NodeId(at))),
             3 | 4 => drop(self.commit(Command::DrainNode { node: node(at), until: None })),
             5 => drop(self.commit(Command::UndrainNode { node: node(at) })),
-            6 => drop(self.commit(Command::SayEnding { session: SessionId(at), ends: true, stops: false })),
+            6 => drop(self.commit(Command::ReportShutdown { session: SessionId(at), ends: true, stops: false })),
             // Long enough for a failback, and for a backoff to end.
             _ => return (0..10).try_for_each(|_| self.wait(2 * MINUTE)),
         }
@@ -103,9 +103,9 @@ fn run_routine_operations(seed: u64, log: bool) -> Result<(), String> {
         let others: Vec<u64> = (1..number).collect();
         loop {
             let mut definition = world.package(number, &others);
-            let wishes = &mut definition.wishes;
-            if wishes.placement == Preference::Listed && wishes.with.is_empty() && shape.chance(500) {
-                wishes.failback = Failback::Automatic;
+            let constraints = &mut definition.constraints;
+            if constraints.placement == Preference::Listed && constraints.with.is_empty() && shape.chance(500) {
+                constraints.failback = Failback::Automatic;
             }
             if !matches!(world.commit(Command::DefinePackage { definition, replaces: None }), Reply::Rejected(_)) {
                 break;

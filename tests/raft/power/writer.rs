@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use pkgctl::engine::command::{Command, Entry};
+use pkgctl::engine::model::command::{Command, Entry};
 use pkgctl::engine::{ClusterId, NodeId, Profile, WallMillis};
 use pkgctl::raft::propose::ENTRY_MAX_BYTES;
 use pkgctl::raft::record::{LogMark, LogRecord, Payload, Vote};

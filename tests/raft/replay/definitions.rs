@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use pkgctl::engine::codec;
+use pkgctl::engine::base::codec;
 use pkgctl::package::{Package, parse};
 use serde::Deserialize;
 

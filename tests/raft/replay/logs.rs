@@ -5,8 +5,9 @@
 use std::fs;
 use std::sync::Arc;
 
+use pkgctl::engine::base::codec;
 use pkgctl::engine::lease::Rules;
-use pkgctl::engine::{Level, State, codec};
+use pkgctl::engine::{Level, State};
 use pkgctl::raft::applied::AppliedState;
 use pkgctl::raft::record::LogRecord;
 use ring::digest::{SHA256, digest};

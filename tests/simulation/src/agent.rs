@@ -10,17 +10,17 @@ use futures::future::{Either, select};
 use openraft::AsyncRuntime;
 use pkgctl::agent::platform::{Audit, Platform, SessionRecord};
 use pkgctl::agent::{Agent, Parts};
-use pkgctl::engine::fence::call::FenceSaid;
-use pkgctl::engine::links::{Path, PathState};
+use pkgctl::engine::membership::fence::call::CommandOutcome;
+use pkgctl::engine::model::state::DatagramKey;
+use pkgctl::engine::network::links::{Path, PathState};
 use pkgctl::engine::replication::Observation;
-use pkgctl::engine::scan::{EventStream, Scan};
-use pkgctl::engine::state::DatagramKey;
+use pkgctl::engine::reporting::scan::{EventStream, Scan};
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
-use pkgctl::package::{PackageName, Question};
+use pkgctl::package::{CheckMethod, PackageName};
 use pkgctl::raft::{Consensus, DiskTime, Identity, Options, PeerCall, PeerError, Peers, StartError};
 use pkgctl::resource::inspector::Inspector;
 use pkgctl::resource::replica::Request;
-use pkgctl::resource::{Credentials, ProgramSpec, Ran, Trouble};
+use pkgctl::resource::{Credentials, OperationError, ProgramSpec, Ran};
 
 use crate::disk::DiskFault;
 use crate::inspector::SimInspector;
@@ -75,7 +75,7 @@ impl Platform for SimPlatform {
         DatagramKey(key)
     }
 
-    fn credentials(&self, _user: &str) -> Result<Credentials, Trouble> {
+    fn credentials(&self, _user: &str) -> Result<Credentials, OperationError> {
         Ok(Credentials { uid: 0, gid: 0, groups: Vec::new() })
     }
 
@@ -83,8 +83,8 @@ impl Platform for SimPlatform {
         format!("/log/{package}.log")
     }
 
-    async fn ask(&self, question: Question, within: Duration) -> Result<(), String> {
-        if question == Question::Tcp(lasting::SERVICE) && self.machine.kernel().is_hung(&lasting::package_name()) {
+    async fn ask(&self, question: CheckMethod, within: Duration) -> Result<(), String> {
+        if question == CheckMethod::Tcp(lasting::SERVICE) && self.machine.kernel().is_hung(&lasting::package_name()) {
             HostRt::sleep(within).await;
             return Err("the request timed out".to_owned());
         }
@@ -102,7 +102,7 @@ impl Platform for SimPlatform {
         controller::exchange(&self.machine, pid, request).await
     }
 
-    async fn run_fence_agent(&self, _agent: String, input: String, within: Duration, _whole: bool) -> FenceSaid {
+    async fn run_fence_agent(&self, _agent: String, input: String, within: Duration, _whole: bool) -> CommandOutcome {
         device::run_agent(&self.world, &input, within).await
     }
 
@@ -156,8 +156,10 @@ impl Platform for SimPlatform {
     }
 
     /// Runs a hook, whose arguments are its package and its role.
-    async fn run_uncontained(&self, command: &ProgramSpec, _within: Duration) -> Result<Ran, Trouble> {
-        let [_, package, role] = &command.command[..] else { return Err(Trouble::Failed("not a hook".to_owned())) };
+    async fn run_uncontained(&self, command: &ProgramSpec, _within: Duration) -> Result<Ran, OperationError> {
+        let [_, package, role] = &command.command[..] else {
+            return Err(OperationError::Failed("not a hook".to_owned()));
+        };
         let previous = self.machine.kernel().last_hooks.get(package).cloned();
         if !self.world.has(Plant::SkipsDemotion) || previous.as_deref() != Some("owner") {
             self.machine.kernel().last_hooks.insert(package.clone(), role.clone());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::api::routes::status_of;
-use pkgctl::engine::notice::{Choice, Severity};
+use pkgctl::engine::reporting::notice::{Choice, Severity};
 use pkgctl::engine::{LogIndex, State, Token};
 
 use crate::check::live;

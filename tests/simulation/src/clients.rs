@@ -7,7 +7,7 @@ use std::time::Duration;
 use pkgctl::api::backend::Backend;
 use pkgctl::engine::Profile;
 use pkgctl::engine::Rejected;
-use pkgctl::engine::command::{Command, Reply, StopScope};
+use pkgctl::engine::model::command::{Command, Reply, StopScope};
 use pkgctl::package::PackageName;
 
 use crate::check::linear::{Answer, History};

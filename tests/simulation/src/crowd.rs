@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pkgctl::engine::command::StopScope;
-use pkgctl::engine::scan::Scan;
+use pkgctl::engine::model::command::StopScope;
+use pkgctl::engine::reporting::scan::Scan;
 use pkgctl::engine::{Command, LogIndex, Reply, State};
 use pkgctl::package::{Package, PackageName, parse};
 use test_support::Random;

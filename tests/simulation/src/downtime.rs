@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::engine::profile::RHO_PERMILLE;
+use pkgctl::engine::base::profile::RHO_PERMILLE;
 use pkgctl::engine::{Command, Level, Profile, State};
 
 use crate::check::live::{self, WITHIN};

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt};
 use openraft::AsyncRuntime;
 use pkgctl::api::backend::Backend;
-use pkgctl::engine::event::Event;
-use pkgctl::engine::recent::HistoryEnd;
-use pkgctl::engine::scan::{EventStream, Scan};
+use pkgctl::engine::reporting::event::Event;
+use pkgctl::engine::reporting::recent::HistoryEnd;
+use pkgctl::engine::reporting::scan::{EventStream, Scan};
 
 use crate::agent::SimAgent;
 use crate::machine::Machine;

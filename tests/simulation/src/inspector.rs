@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use pkgctl::engine::supervisor::UnitActivity;
+use pkgctl::engine::lifecycle::supervisor::UnitActivity;
 use pkgctl::package::Millis;
 use pkgctl::resource::inspector::{Inspection, Inspector, Instances, Listed};
 use pkgctl::resource::instance::{Instance, Observation};

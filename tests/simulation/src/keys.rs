@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use pkgctl::api::backend::Backend;
 use pkgctl::engine::Rejected;
-use pkgctl::engine::command::{Command, Reply};
 use pkgctl::engine::kv::{Change, Compare, Condition, Guard, Key, RequestId, Test, Txn};
+use pkgctl::engine::model::command::{Command, Reply};
 use pkgctl::engine::{LogIndex, State, Token};
 use pkgctl::package::PackageName;
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::api::routes::incidents_of;
-use pkgctl::engine::command::StopScope;
-use pkgctl::engine::notice::{Choice, Severity};
-use pkgctl::engine::scan::{Packages, Scan};
+use pkgctl::engine::model::command::StopScope;
+use pkgctl::engine::reporting::notice::{Choice, Severity};
+use pkgctl::engine::reporting::scan::{Packages, Scan};
 use pkgctl::engine::{Command, Level, LogIndex, State};
 use pkgctl::package::{Package, PackageName, parse};
 use serde_json::Value;

@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
-use pkgctl::engine::event::Event;
-use pkgctl::engine::incident::Incidents;
-use pkgctl::engine::notice::{Choice, Severity};
-use pkgctl::engine::view::package_view;
-use pkgctl::engine::{LogIndex, State, codec};
+use pkgctl::engine::base::codec;
+use pkgctl::engine::reporting::event::Event;
+use pkgctl::engine::reporting::incident::Incidents;
+use pkgctl::engine::reporting::notice::{Choice, Severity};
+use pkgctl::engine::reporting::view::package_view;
+use pkgctl::engine::{LogIndex, State};
 
 use crate::world::World;
 

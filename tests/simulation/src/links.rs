@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pkgctl::engine::links::{Path, PathState};
-use pkgctl::engine::two_node::FencingChoices;
+use pkgctl::engine::membership::two_node::FencingChoices;
+use pkgctl::engine::network::links::{Path, PathState};
 use pkgctl::engine::{Command, Level, State};
 
 use crate::check::idle::Idle;

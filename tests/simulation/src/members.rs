@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::api::backend::Backend;
-use pkgctl::engine::command::{Command, NewNode, Reply};
+use pkgctl::engine::model::command::{Command, NewNode, Reply};
 use pkgctl::engine::{Nonce, State};
 
 use crate::agent::{AgentProcess, SimAgent};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::api::routes::{incidents_of, status_of};
-use pkgctl::engine::notice::{Choice, Severity};
-use pkgctl::engine::placement::Barred;
-use pkgctl::engine::preflight::targets;
-use pkgctl::engine::scan::Scan;
+use pkgctl::engine::reporting::notice::{Choice, Severity};
+use pkgctl::engine::reporting::scan::Scan;
+use pkgctl::engine::scheduling::placement::ExcludedNodes;
+use pkgctl::engine::scheduling::preflight::targets;
 use pkgctl::engine::{Command, Level, LogIndex, State};
 use pkgctl::package::{Package, parse};
 use test_support::Random;
@@ -95,7 +95,7 @@ async fn operate(world: &World, chance: &mut Random) -> Result<BTreeMap<String, 
     let commands = match chance.below(4) {
         0 => {
             let owner = entry.owner.as_ref().ok_or("the package has no owner")?;
-            let candidates = targets(&state, entry, &Barred::default()).candidates;
+            let candidates = targets(&state, entry, &ExcludedNodes::default()).candidates;
             // A companion moves only with its base.
             let to = candidates.iter().map(|target| target.node).find(|node| *node != owner.node);
             let why = || "an operator moves it".into();

@@ -6,9 +6,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pkgctl::engine::command::StopScope;
-use pkgctl::engine::placement::Barred;
-use pkgctl::engine::preflight::targets;
+use pkgctl::engine::model::command::StopScope;
+use pkgctl::engine::scheduling::placement::ExcludedNodes;
+use pkgctl::engine::scheduling::preflight::targets;
 use pkgctl::engine::{Command, Level, NodeId, Reply, State, Token};
 use pkgctl::package::{Package, PackageName, parse};
 use test_support::Random;
@@ -173,9 +173,9 @@ impl Operator<'_> {
                 self.move_to(package, owner).await.map(|()| "a drill")?
             }
             5 | 6 => self.submit(Command::DrainNode { node, until: None }).await.map(|_| "a drain")?,
-            7 => self.submit(Command::SayEnding { session, ends: true, stops: false }).await.map(|_| "a leave")?,
+            7 => self.submit(Command::ReportShutdown { session, ends: true, stops: false }).await.map(|_| "a leave")?,
             8 | 9 => {
-                self.submit(Command::SayEnding { session, ends: false, stops: false }).await?;
+                self.submit(Command::ReportShutdown { session, ends: false, stops: false }).await?;
                 self.submit(Command::UndrainNode { node }).await.map(|_| "an undrain")?
             }
             10 => self.submit(Command::RestartPackage { package: package.clone() }).await.map(|_| "a restart")?,
@@ -203,7 +203,7 @@ impl Operator<'_> {
         let state = self.state().await?;
         let entry = &state.packages[package];
         let passes = self.world.has(Plant::NoPreflight)
-            || targets(&state, entry, &Barred::default()).candidates.iter().any(|target| target.node == to);
+            || targets(&state, entry, &ExcludedNodes::default()).candidates.iter().any(|target| target.node == to);
         if let Some(owner) = entry.owner.as_ref().filter(|_| passes) {
             let (package, token) = (package.clone(), owner.token);
             self.submit(Command::MovePackage { package, token, to, why: "an operator moves it".into() }).await?;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::api::backend::Backend;
-use pkgctl::engine::command::{Command, Entry, NewNode};
-use pkgctl::engine::state::{Cluster, DatagramKey};
+use pkgctl::engine::model::command::{Command, Entry, NewNode};
+use pkgctl::engine::model::state::{Cluster, DatagramKey};
 use pkgctl::engine::{ClusterId, FOUNDER, NodeId, WallMillis};
 use pkgctl::package::{
-    Check, Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource, Question,
+    Check, CheckMethod, Constraints, IpResource, Kind, Millis, NodeName, On, Package, PackageName, ProgramResource,
     Resource, ResourceName,
 };
 use pkgctl::raft::{Identity, create_store_on};
@@ -163,7 +163,7 @@ fn package(world: &World, number: usize, members: usize) -> Package {
     let mut resources = vec![resource("ip", Kind::Ip(ip)), resource("program", Kind::Program(program.clone()))];
     // The second package also has an every-node service, and the third has a health check on its program.
     let check = || {
-        let question = Question::Tcp((address, 80).into());
+        let question = CheckMethod::Tcp((address, 80).into());
         Some(Check { question, every: Millis(200), timeout: Millis(100), failures: 2 })
     };
     if number == 1 {
@@ -172,7 +172,7 @@ fn package(world: &World, number: usize, members: usize) -> Package {
         resources.iter_mut().filter(|of| of.name.as_str() == "program").for_each(|program| program.check = check());
     }
     let name = PackageName::new(format!("p{}", number + 1)).expect("a name");
-    Package { name, description: String::new(), nodes, wishes: Constraints::default(), resources }
+    Package { name, description: String::new(), nodes, constraints: Constraints::default(), resources }
 }
 
 /// The number of packages that never run, and whose definitions serve as registers for the linearizability check.
@@ -185,7 +185,7 @@ pub fn register(number: usize, value: u64) -> Package {
         name: PackageName::new(format!("r{}", number + 1)).expect("a name"),
         description: value.to_string(),
         nodes: vec![NodeName::new("n1").expect("a name")],
-        wishes: Constraints::default(),
+        constraints: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip))],
     }
 }

@@ -10,7 +10,7 @@ use crate::package::PackageName;
 use crate::package::kind::{Hold, Verb};
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::Instance;
-use crate::resource::{ForceCause, Place, StopOutcome, Target, Trouble, verbs};
+use crate::resource::{ForceCause, OperationError, Place, StopOutcome, Target, verbs};
 
 /// Whether a cleanup must run the resource's stop command, if it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Selection<'_> {
 
 impl<P: Platform> KeeperHost<P> {
     /// Cleans up after the package's resources that ended without a stop: by an exit, or with the lease.
-    pub(crate) async fn finish_ended(&self, package: &PackageName) -> Result<(), Trouble> {
+    pub(crate) async fn finish_ended(&self, package: &PackageName) -> Result<(), OperationError> {
         let Some(inspector) = self.platform.inspector() else { return Ok(()) };
         self.finish_selected(inspector, package, Selection::All).await?;
         Ok(())
@@ -59,7 +59,7 @@ impl<P: Platform> KeeperHost<P> {
         inspector: &dyn Inspector,
         package: &PackageName,
         selection: Selection<'_>,
-    ) -> Result<Vec<Instance>, Trouble> {
+    ) -> Result<Vec<Instance>, OperationError> {
         let instances = inspector.instances();
         let _exclusive = instances.cleanup_lock(package).lock_owned().await;
         let mut idle = instances.select(|instance| {
@@ -99,7 +99,11 @@ impl<P: Platform> KeeperHost<P> {
     }
 
     /// Cleans up and removes an instance that ended without a stop. Returns it with its latest evidence.
-    async fn finish_service(&self, inspector: &dyn Inspector, mut instance: Instance) -> Result<Instance, Trouble> {
+    async fn finish_service(
+        &self,
+        inspector: &dyn Inspector,
+        mut instance: Instance,
+    ) -> Result<Instance, OperationError> {
         if !instance.is_verified() {
             instance = reinspect(inspector, instance).await.instance;
         }
@@ -127,7 +131,7 @@ impl<P: Platform> KeeperHost<P> {
         inspector: &dyn Inspector,
         instance: Instance,
         stop_command: StopCommand,
-    ) -> Result<StopOutcome, Trouble> {
+    ) -> Result<StopOutcome, OperationError> {
         if !instance.outlives_leash() {
             return Ok(StopOutcome::Graceful);
         }
@@ -137,13 +141,13 @@ impl<P: Platform> KeeperHost<P> {
         };
         match command_result {
             Ok(()) => stop_escaped(inspector, instance).await,
-            Err(Trouble::Failed(why)) => handle_failed_stop_command(inspector, instance, why).await,
-            Err(refused @ Trouble::Refused(_)) => Err(refused),
+            Err(OperationError::Failed(why)) => handle_failed_stop_command(inspector, instance, why).await,
+            Err(refused @ OperationError::Refused(_)) => Err(refused),
         }
     }
 
     /// Runs the stop command in a new leash, if the resource has such a command and its start command may have run.
-    async fn run_stop_command(&self, instance: &Instance) -> Result<(), Trouble> {
+    async fn run_stop_command(&self, instance: &Instance) -> Result<(), OperationError> {
         let Hold::Verbs(commands) = instance.resource.hold() else { return Ok(()) };
         let has_begun = instance.leash.is_some() || instance.evidence.has_rebooted;
         if !has_begun {
@@ -158,7 +162,7 @@ async fn handle_failed_stop_command(
     inspector: &dyn Inspector,
     instance: Instance,
     why: String,
-) -> Result<StopOutcome, Trouble> {
+) -> Result<StopOutcome, OperationError> {
     let may_still_run = instance.started_us.is_some() && instance.needs_stop_command();
     if !may_still_run {
         stop_escaped(inspector, instance).await?;
@@ -175,7 +179,7 @@ async fn handle_failed_stop_command(
 }
 
 /// Stops the units and processes of the instance that run outside the lease. That is forced if it needs SIGKILL.
-async fn stop_escaped(inspector: &dyn Inspector, instance: Instance) -> Result<StopOutcome, Trouble> {
+async fn stop_escaped(inspector: &dyn Inspector, instance: Instance) -> Result<StopOutcome, OperationError> {
     let place = instance.place.clone();
     let was_killed =
         inspector.stop_escaped(instance).await.map_err(|why| record_stop_failure(inspector, &place, why))?;
@@ -186,8 +190,8 @@ async fn stop_escaped(inspector: &dyn Inspector, instance: Instance) -> Result<S
 }
 
 /// Records that this node still owes the stop, also for the next agent. Returns the error to report.
-fn record_stop_failure(inspector: &dyn Inspector, place: &Place, why: String) -> Trouble {
+fn record_stop_failure(inspector: &dyn Inspector, place: &Place, why: String) -> OperationError {
     inspector.instances().update(place, |instance| instance.evidence.stop_failure = Some(why.clone()));
     inspector.save();
-    Trouble::Failed(why)
+    OperationError::Failed(why)
 }

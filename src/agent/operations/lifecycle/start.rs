@@ -8,14 +8,14 @@ use super::cleanup::Selection;
 use crate::agent::operations::KeeperHost;
 use crate::agent::operations::secrets::Secrets;
 use crate::agent::platform::Platform;
-use crate::engine::steering::route_metric;
+use crate::engine::network::steering::route_metric;
 use crate::engine::{State, VoterTime};
 use crate::package::PackageName;
 use crate::package::kind::Verb;
 use crate::raft::Consensus;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::{Instance, service_unit};
-use crate::resource::{self, Target, Trouble, reload};
+use crate::resource::{self, OperationError, Target, reload};
 
 /// A start waits up to 2.5 s for standbys to report on a new package, or to notice that a copy was stopped.
 const STANDBY_POLLS: u32 = 50;
@@ -27,7 +27,7 @@ impl<P: Platform> KeeperHost<P> {
         &self,
         consensus: &Consensus<P::Rt, P::Peers>,
         target: &Target,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         let mut target = target.clone();
         target.resource.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
         let target = &target;
@@ -44,7 +44,9 @@ impl<P: Platform> KeeperHost<P> {
         }
         // The supervisor has given up by then, and may already have stopped the resource.
         if self.start_time_left(target, requested_at).is_zero() {
-            return Err(Trouble::Failed("the previous instance was still stopping after start_timeout".to_owned()));
+            return Err(OperationError::Failed(
+                "the previous instance was still stopping after start_timeout".to_owned(),
+            ));
         }
 
         mark_starting(inspector, target, must_be_contained);
@@ -55,32 +57,35 @@ impl<P: Platform> KeeperHost<P> {
         let containment_problem = mark_start_ended(inspector, target, result.is_ok());
         if must_be_contained
             && let Some(problem) = containment_problem
-            && let Err(Trouble::Failed(why)) = &result
+            && let Err(OperationError::Failed(why)) = &result
         {
-            return Err(Trouble::Failed(format!("{problem} ({why})")));
+            return Err(OperationError::Failed(format!("{problem} ({why})")));
         }
         result
     }
 
     /// Prepares the unit of a container. Does nothing for other resources.
-    async fn prepare_container(&self, target: &Target) -> Result<(), Trouble> {
+    async fn prepare_container(&self, target: &Target) -> Result<(), OperationError> {
         let Some(container) = target.resource.kind.container() else { return Ok(()) };
         let Some(unit) = target.resource.hold().unit() else { return Ok(()) };
         let mut context = reload::context(self, target);
         context.environment.extend(container.environment.clone());
         Secrets::resolve(&self.platform, &mut context, false).await?;
-        self.platform.prepare_container(unit.to_owned(), container.clone(), context).await.map_err(Trouble::Failed)
+        self.platform
+            .prepare_container(unit.to_owned(), container.clone(), context)
+            .await
+            .map_err(OperationError::Failed)
     }
 
     /// Cleans up before a start. A program that escaped and then exited fails here, because a restart would repeat that.
-    async fn finish_previous(&self, inspector: &dyn Inspector, target: &Target) -> Result<(), Trouble> {
+    async fn finish_previous(&self, inspector: &dyn Inspector, target: &Target) -> Result<(), OperationError> {
         let place = target.place();
         let finished = self.finish_selected(inspector, &target.package, Selection::PredecessorsOf(target)).await?;
         if let Some(previous) = finished.iter().find(|instance| instance.place == place)
             && previous.is_on_probation(inspector.now_us())
             && let Some(why) = previous.escape()
         {
-            return Err(Trouble::Failed(why));
+            return Err(OperationError::Failed(why));
         }
         Ok(())
     }
@@ -94,13 +99,13 @@ impl<P: Platform> KeeperHost<P> {
         inspector: &dyn Inspector,
         target: &Target,
         requested_at: VoterTime,
-    ) -> Result<String, Trouble> {
+    ) -> Result<String, OperationError> {
         let was_killed = match target.resource.hold().unit() {
             Some(unit) => inspector.was_killed(unit).await,
             None => false,
         };
         let result = resource::start(self, target).await;
-        let Err(Trouble::Failed(why)) = &result else { return result };
+        let Err(OperationError::Failed(why)) = &result else { return result };
         let time_left = self.start_time_left(target, requested_at);
         let may_retry = was_killed && is_starting(inspector, target) && !time_left.is_zero();
         if !may_retry {
@@ -153,7 +158,10 @@ fn mark_start_ended(inspector: &dyn Inspector, target: &Target, has_succeeded: b
 }
 
 /// Fails if a node reports that it runs the service without the package.
-async fn verify_standbys<P: Platform>(consensus: &Consensus<P::Rt, P::Peers>, target: &Target) -> Result<(), Trouble> {
+async fn verify_standbys<P: Platform>(
+    consensus: &Consensus<P::Rt, P::Peers>,
+    target: &Target,
+) -> Result<(), OperationError> {
     let Target { package, resource, .. } = target;
     for _ in 0..STANDBY_POLLS {
         if consensus.read(|state| have_all_reported(state, package) && state.duplicate(package, resource).is_none()) {
@@ -162,7 +170,7 @@ async fn verify_standbys<P: Platform>(consensus: &Consensus<P::Rt, P::Peers>, ta
         P::Rt::sleep(STANDBY_POLL_EVERY).await;
     }
     match consensus.read(|state| state.duplicate(package, resource)) {
-        Some(why) => Err(Trouble::Failed(why)),
+        Some(why) => Err(OperationError::Failed(why)),
         None => Ok(()),
     }
 }

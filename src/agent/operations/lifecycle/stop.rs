@@ -23,11 +23,11 @@ use crate::package::Millis;
 use crate::package::kind::Verb;
 use crate::resource::inspector::Inspector;
 use crate::resource::instance::Instance;
-use crate::resource::{self, Host, StopOutcome, Target, Trouble};
+use crate::resource::{self, Host, OperationError, StopOutcome, Target};
 
 impl<P: Platform> KeeperHost<P> {
     /// Stops a resource, including any part of it that runs outside the lease.
-    pub(crate) async fn stop(&self, target: &Target) -> Result<StopOutcome, Trouble> {
+    pub(crate) async fn stop(&self, target: &Target) -> Result<StopOutcome, OperationError> {
         let Some(inspector) = self.inspector_for(target) else {
             return resource::stop_with_outcome(self, target).await;
         };
@@ -46,14 +46,14 @@ impl<P: Platform> KeeperHost<P> {
 
     /// Stops a resource with hooks. Its instance remains until the release, so that the next role's hooks run after the
     /// addresses are gone.
-    async fn stop_hooks(&self, inspector: &dyn Inspector, target: &Target) -> Result<StopOutcome, Trouble> {
+    async fn stop_hooks(&self, inspector: &dyn Inspector, target: &Target) -> Result<StopOutcome, OperationError> {
         self.end_hooks(&target.package, &target.resource.name).await;
         inspector.instances().update(&target.place(), |instance| instance.operation = None);
         resource::stop_with_outcome(self, target).await
     }
 
     /// Leaves alone a unit that the package did not start. If it runs, it is the operator's copy, which may have clients.
-    async fn close_leash_only(&self, target: &Target) -> Result<StopOutcome, Trouble> {
+    async fn close_leash_only(&self, target: &Target) -> Result<StopOutcome, OperationError> {
         self.program_down(target.place(), libc::SIGKILL, Millis(0)).await?;
         Ok(StopOutcome::Graceful)
     }
@@ -64,7 +64,7 @@ impl<P: Platform> KeeperHost<P> {
         inspector: &dyn Inspector,
         target: &Target,
         instance: Instance,
-    ) -> Result<StopOutcome, Trouble> {
+    ) -> Result<StopOutcome, OperationError> {
         let was_verified = instance.is_verified();
         let before = if was_verified {
             // Nothing of it outlives the leash, so it needs no inspection.

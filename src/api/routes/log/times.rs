@@ -1,4 +1,4 @@
-//! Looks up the times of a part of a log in its index (`engine::log_times`).
+//! Looks up the times of a part of a log in its index (`engine::reporting::log_times`).
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use crate::engine::log_times::{Record, Stretch, index_path, stretches_of};
+use crate::engine::reporting::log_times::{Record, Stretch, index_path, stretches_of};
 
 const RECORD_BYTES: u64 = Record::BYTES as u64;
 

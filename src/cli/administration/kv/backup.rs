@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::types::backup::SETTINGS_MAX_BYTES;
 use crate::api::types::kv::KvItem;
 use crate::bounded::{Limit, TooLarge, in_units};
-use crate::engine::backup::Settings;
+use crate::engine::apply::backup::Settings;
 use crate::engine::kv::{ITEM_COST_BYTES, KEY_MAX_BYTES, Key, Range, TREE_MAX_BYTES, VALUE_MAX_BYTES, Value};
 use crate::engine::{ClusterId, LogIndex};
 

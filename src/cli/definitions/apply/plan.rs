@@ -15,10 +15,10 @@ use crate::cli::definitions::show;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::batch::{Batch, BatchPlan};
+use crate::engine::apply::batch::{Batch, BatchPlan};
 use crate::package::parse::take_advice;
 use crate::package::text::interruption;
-use crate::package::{Conflict, Finding, PackageName, conflicts, diff, restart_needed};
+use crate::package::{Conflict, NodeProblem, PackageName, conflicts, diff, restart_needed};
 
 type Stored = BTreeMap<PackageName, PackageDetail>;
 
@@ -79,8 +79,8 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
             if !is_stored(file) {
                 problems.extend(found);
                 let mut definition = file.definition.clone();
-                definition.wishes.after.retain(|base| !invalid.contains(base));
-                definition.wishes.with.retain(|base| !invalid.contains(base));
+                definition.constraints.after.retain(|base| !invalid.contains(base));
+                definition.constraints.with.retain(|base| !invalid.contains(base));
                 batch.define.push(definition);
                 continue;
             }
@@ -158,10 +158,10 @@ async fn check_on_nodes(
     take_advice(&file.text, &mut file.definition, &advice);
     // Another change in the batch may resolve a conflict with a stored package, so the batch plan decides those.
     let taken = conflicts(&file.definition, stored.values().map(|old| &old.definition));
-    let taken: Vec<Finding> = taken.iter().map(Conflict::finding).collect();
+    let taken: Vec<NodeProblem> = taken.iter().map(Conflict::finding).collect();
     let restarted = stored.get(&name).filter(|old| !force && !restarts(old, file).is_empty());
     let owner = restarted.and_then(|old| old.view.owner.as_ref());
-    let mut found: BTreeMap<&Finding, (Vec<&str>, bool)> = BTreeMap::new();
+    let mut found: BTreeMap<&NodeProblem, (Vec<&str>, bool)> = BTreeMap::new();
     for node in &nodes {
         for finding in defects(node).filter(|finding| !taken.contains(finding)) {
             let (on, is_fatal) = found.entry(finding).or_default();

@@ -18,7 +18,7 @@ use crate::api::types::Status;
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::package_log::format_timestamp;
+use crate::engine::reporting::package_log::format_timestamp;
 use crate::package::{NodeName, PackageName};
 
 /// The lines of each node that `--all-nodes` prints by default. A limit on the total would let a busy node hide the others.

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::select::Line;
 use crate::cli::exit::Failed;
 use crate::engine::WallMillis;
-use crate::engine::log_times::{Stretch, prefix, timed_lines};
-use crate::engine::package_log::{format_timestamp, time_of};
+use crate::engine::reporting::log_times::{Stretch, prefix, timed_lines};
+use crate::engine::reporting::package_log::{format_timestamp, time_of};
 use crate::package::NodeName;
 
 /// The code of a failure to write because the reader has closed the pipe, as `head` does.

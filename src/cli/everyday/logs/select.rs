@@ -3,8 +3,8 @@
 use itertools::Itertools;
 
 use crate::engine::WallMillis;
-use crate::engine::log_times::{Stretch, timed_lines};
-use crate::engine::package_log::{own_timestamp, time_of};
+use crate::engine::reporting::log_times::{Stretch, timed_lines};
+use crate::engine::reporting::package_log::{own_timestamp, time_of};
 
 /// Limits on what is kept of one node's log.
 const LINES_MAX: usize = 200_000;

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::cli::monitoring::history::lookback;
 use crate::engine::WallMillis;
-use crate::engine::package_log::format_timestamp;
+use crate::engine::reporting::package_log::format_timestamp;
 
 const DAY_MS: u64 = 86_400_000;
 /// The length of a date such as `2027-01-04`.

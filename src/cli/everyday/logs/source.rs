@@ -7,8 +7,8 @@ use crate::api::route::Route;
 use crate::api::routes::{NEXT_CURSOR, NEXT_OFFSET};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
-use crate::engine::log_times::{Stretch, TIMESTAMPS_HEADER, unstamp};
-use crate::engine::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES};
+use crate::engine::reporting::log_times::{Stretch, TIMESTAMPS_HEADER, unstamp};
+use crate::engine::reporting::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES};
 use crate::package::{NodeName, PackageName};
 
 /// Timeout of one long poll for more output.

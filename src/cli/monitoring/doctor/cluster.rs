@@ -3,7 +3,7 @@
 use super::list;
 use super::survey::Survey;
 use crate::api::types::health::{Finding, FindingKind, has_kind};
-use crate::engine::notice::Severity;
+use crate::engine::reporting::notice::Severity;
 
 pub(super) fn check(survey: &Survey, probed: &[Finding]) -> Vec<Finding> {
     let current = survey.findings.iter().filter(|finding| !is_outdated(survey, finding, probed));

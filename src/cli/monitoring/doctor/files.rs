@@ -4,10 +4,10 @@ use itertools::Itertools;
 
 use super::list;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::engine::drift::{
+use crate::engine::reporting::drift::{
     DEPTH_MAX, ENTRIES_MAX, FILE_MAX_BYTES, FileDifference, FileGap, FileReport, FileState, FileVersion, GapCause,
 };
-use crate::engine::package_log::format_timestamp;
+use crate::engine::reporting::package_log::format_timestamp;
 
 const INSTALL_THE_SAME: &str = "install the same version on all nodes, unless this is intended";
 const LIST_LESS: &str = "list smaller directories or single files in `compare_files`";

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::list;
 use super::survey::{Survey, active};
 use crate::api::types::health::{Finding, FindingKind};
-use crate::engine::marker::Marker;
 use crate::engine::replication::{ReplicaView, Warning};
-use crate::engine::view::PackageView;
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::view::PackageView;
 use crate::package::kind::Guarantee;
 use crate::package::{NodeName, PackageName};
 

@@ -4,8 +4,8 @@ use super::list;
 use super::survey::Survey;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::two_node::GatewayTest;
-use crate::engine::fence::TIMEOUT_MAX;
-use crate::engine::fence::turns::shortest_delay;
+use crate::engine::membership::fence::TIMEOUT_MAX;
+use crate::engine::membership::fence::turns::shortest_delay;
 use crate::engine::{Feature, Level};
 use crate::package::{Millis, NodeName};
 

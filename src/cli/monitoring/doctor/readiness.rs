@@ -4,10 +4,10 @@ use super::list;
 use super::survey::{Survey, active};
 use crate::api::types::FenceTest;
 use crate::api::types::health::{Finding, FindingKind};
-use crate::engine::fence::call::FenceSaid;
-use crate::engine::output::quoted;
-use crate::engine::placement::readiness::{Cause, ReadinessView, Verdict};
-use crate::engine::view::PackageView;
+use crate::engine::membership::fence::call::CommandOutcome;
+use crate::engine::reporting::output::quoted;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::placement::readiness::{Cause, ReadinessView, Verdict};
 use crate::package::kind::Guarantee;
 use crate::package::{NodeName, On};
 
@@ -76,12 +76,12 @@ fn fence_device(survey: &Survey, node: &NodeName, tests: &[FenceTest]) -> Option
     let mut errors = Vec::new();
     for test in tests.iter().filter(|one| one.from != *node) {
         let why = match &test.status {
-            FenceSaid::Ran { code: 0, .. } => return None,
-            FenceSaid::Ran { code: 2, .. } if survey.is_down(node) => return None,
-            FenceSaid::Ran { code: 2, .. } => "it reports the running node as powered off".to_owned(),
-            FenceSaid::Ran { code, output } => format!("exit code {code}: {}", quoted(output)),
-            FenceSaid::Absent => "the fence agent is not installed".to_owned(),
-            FenceSaid::Failed { why } => why.clone(),
+            CommandOutcome::Ran { code: 0, .. } => return None,
+            CommandOutcome::Ran { code: 2, .. } if survey.is_down(node) => return None,
+            CommandOutcome::Ran { code: 2, .. } => "it reports the running node as powered off".to_owned(),
+            CommandOutcome::Ran { code, output } => format!("exit code {code}: {}", quoted(output)),
+            CommandOutcome::Absent => "the fence agent is not installed".to_owned(),
+            CommandOutcome::Failed { why } => why.clone(),
         };
         errors.push(format!("from {}, {why}", test.from));
     }

@@ -13,7 +13,7 @@ use crate::atomic_file::{AtomicFile, PRIVATE};
 use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::readable;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::view::PackageView;
 
 /// The sections that are fetched from the agent as they are.
 const QUERIES: [(&str, Route, &str); 3] = [
@@ -52,7 +52,7 @@ impl Report {
         let findings: Vec<String> = findings.iter().map(Line::text).collect();
         let mut text = format!(
             "pkgctl {} report\n{}",
-            crate::engine::level::program_version(),
+            crate::engine::model::level::program_version(),
             section("findings", &findings.join("\n"))
         );
         // Without a survey, the only finding says that there is no agent or no cluster.

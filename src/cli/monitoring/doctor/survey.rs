@@ -16,12 +16,12 @@ use crate::api::types::{CheckRequest, ClusterStatus, Examined, FenceView, Packag
 use crate::cli::client::Client;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
-use crate::engine::drift::FileReport;
-use crate::engine::forecast::Forecast;
-use crate::engine::placement::readiness::ReadinessView;
+use crate::engine::model::state::Desired;
 use crate::engine::replication::ReplicaView;
-use crate::engine::state::Desired;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::drift::FileReport;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::forecast::Forecast;
+use crate::engine::scheduling::placement::readiness::ReadinessView;
 use crate::package::{NodeName, PackageName};
 
 /// Packages that are checked at the same time. A check can run scripts on every node.
@@ -95,7 +95,7 @@ impl Survey {
             for name in active(&status).map(|view| &view.name) {
                 match client.get::<PackageDetail>(Route::Package.of(&name)).await {
                     Ok(stored) => {
-                        apart_from.insert(name.clone(), stored.definition.wishes.apart_from.into_iter().collect());
+                        apart_from.insert(name.clone(), stored.definition.constraints.apart_from.into_iter().collect());
                     }
                     Err(failed) => gaps.add(&format!("the constraints of package '{name}'"), &failed),
                 }

@@ -13,8 +13,8 @@ use super::since;
 use crate::api::types::NodeStatus;
 use crate::api::types::overview::{Health, PackageSummary};
 use crate::engine::WallMillis;
-use crate::engine::forecast::Forecast;
-use crate::engine::view::StateWord;
+use crate::engine::reporting::view::StateWord;
+use crate::engine::scheduling::forecast::Forecast;
 use crate::package::NodeName;
 
 const KEYS: &str = "Enter details  m move  r run  s stop  h halt  / filter  ? help  q quit";
@@ -79,7 +79,7 @@ fn headline(screen: &Screen) -> Paragraph<'_> {
     let name = screen.overview.cluster.as_ref().map_or("pkgctl", |cluster| &cluster.name);
     let (colour, sentence) = match (&screen.lost, screen.overview.headline.health) {
         (Some(why), _) => (Color::Red, format!("no response from {}: {why}", screen.overview.node)),
-        (None, Health::Well) => (Color::Green, screen.overview.headline.sentence.clone()),
+        (None, Health::Healthy) => (Color::Green, screen.overview.headline.sentence.clone()),
         (None, Health::Weakened) => (Color::Yellow, screen.overview.headline.sentence.clone()),
         (None, Health::Down) => (Color::Red, screen.overview.headline.sentence.clone()),
     };

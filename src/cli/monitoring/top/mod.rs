@@ -26,10 +26,10 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::WallMillis;
-use crate::engine::forecast::Forecast;
-use crate::engine::incident::Incident;
-use crate::engine::outcome::Outcome;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::incident::Incident;
+use crate::engine::reporting::outcome::Outcome;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::forecast::Forecast;
 use crate::net::http::Call;
 use crate::package::PackageName;
 

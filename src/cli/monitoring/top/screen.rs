@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use crate::api::route::{Route, Target};
 use crate::api::types::overview::{Overview, PackageSummary};
-use crate::engine::forecast::Forecast;
-use crate::engine::incident::Incident;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::incident::Incident;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::forecast::Forecast;
 use crate::package::{NodeName, PackageName};
 
 /// Rows that PgUp and PgDn move by; small enough for any terminal.

@@ -6,10 +6,10 @@ use super::rollback::capture_undo;
 use super::{TargetStage, runs_copy, standbys_first};
 use crate::engine::apply::package::check_maintenance;
 use crate::engine::apply::step::{NewEvent, Step};
-use crate::engine::dependencies::bases;
-use crate::engine::event::EventKind;
-use crate::engine::rollout::{Progress, Rollout, Target, Undo};
-use crate::engine::state::{PackageEntry, Phase};
+use crate::engine::lifecycle::rollout::{Progress, Rollout, Target, Undo};
+use crate::engine::model::state::{PackageEntry, Phase};
+use crate::engine::reporting::event::EventKind;
+use crate::engine::scheduling::dependencies::bases;
 use crate::engine::{Feature, Rejected, Reply, State};
 use crate::package::text::same_resources;
 use crate::package::{On, Package, PackageName, Resource};
@@ -109,7 +109,7 @@ fn running_dependents(state: &State, package: &PackageName) -> BTreeSet<PackageN
 
 /// Whether the owner reports the package as running.
 pub(super) fn is_running(entry: &PackageEntry) -> bool {
-    entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
+    entry.is_running()
 }
 
 /// The supervisors that have something to stop, start or verify, in the order of their turns.

@@ -19,11 +19,11 @@ use crate::engine::State;
 use crate::engine::apply::definition::store;
 use crate::engine::apply::step::Step;
 use crate::engine::apply::validation::check_definition;
-use crate::engine::dependencies::{bases, lack};
-use crate::engine::everywhere::LocalHealth;
-use crate::engine::placement::{Barred, place};
-use crate::engine::rollout::{Progress, Undo};
-use crate::engine::state::{Desired, Eligibility, PackageEntry};
+use crate::engine::lifecycle::everywhere::LocalHealth;
+use crate::engine::lifecycle::rollout::{Progress, Undo};
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
+use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
 use crate::package::{On, Package};
 
 /// Saves what a rollback must restore besides the definition. `None` if the stored definition is not known to work.
@@ -31,7 +31,7 @@ pub(super) fn capture_undo(state: &State, entry: &PackageEntry) -> Option<Undo> 
     if !is_healthy(state, entry) {
         return None;
     }
-    let containment = state.containment.get(&entry.definition.name);
+    let containment = state.containment.get(entry.name());
     let exempt = containment.map_or_default(|containment| containment.exempt.clone());
     Some(Undo { eligibility: entry.eligibility.clone(), exempt })
 }
@@ -75,7 +75,7 @@ fn is_healthy(state: &State, entry: &PackageEntry) -> bool {
     if entry.definition.on(On::EveryNode).next().is_none() {
         return true;
     }
-    entry.every_node.values().any(|report| report.condition == LocalHealth::Well)
+    entry.every_node.values().any(|report| report.condition == LocalHealth::Healthy)
 }
 
 /// Whether a package that has run is down only for a switchover or a failover, its own or that of a dependency. From level 5 on.
@@ -83,7 +83,7 @@ fn is_between_owners(state: &State, entry: &PackageEntry) -> bool {
     if !state.supports(Feature::UpdateBeforeStart) || state.standalone_wait().is_some() {
         return false;
     }
-    let has_run = state.evidence.get(&entry.definition.name).is_some_and(|evidence| !evidence.ran.is_empty());
+    let has_run = state.evidence.get(entry.name()).is_some_and(|evidence| !evidence.ran.is_empty());
     has_run && bases(state, entry).into_iter().all(|base| will_run(state, base)) && will_run(state, entry)
 }
 
@@ -97,13 +97,13 @@ fn will_run(state: &State, entry: &PackageEntry) -> bool {
 
 /// Whether an unowned package can get an owner, now or as soon as its dependencies run.
 fn is_placeable(state: &State, entry: &PackageEntry) -> bool {
-    let name = &entry.definition.name;
+    let name = entry.name();
     if state.maintenance.of(name).is_some() || state.fence_wait(name).is_some() {
         return false;
     }
     let has_eligible_node = entry.eligibility.values().any(|eligibility| *eligibility == Eligibility::Eligible);
-    if has_eligible_node && lack(state, entry).is_some() {
+    if has_eligible_node && unmet_dependency(state, entry).is_some() {
         return true;
     }
-    !place(state, entry, &Barred::default()).candidates.is_empty()
+    !place(state, entry, &ExcludedNodes::default()).candidates.is_empty()
 }

@@ -3,10 +3,10 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX};
-use crate::engine::event::{Event, LEDGER_MAX, TEXT_MAX_BYTES};
-use crate::engine::operator::{ClientName, Grant, Role};
-use crate::engine::placement::{Barred, Obstacle, place};
+use crate::engine::access::operator::{ClientName, Grant, Role};
+use crate::engine::model::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX};
+use crate::engine::reporting::event::{Event, LEDGER_MAX, TEXT_MAX_BYTES};
+use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place};
 
 fn join(at: usize, token: String, request: u64) -> Command {
     Command::AddNode { node: new_node(at), token, request: Nonce(request) }
@@ -99,7 +99,7 @@ fn a_witness_cannot_be_listed_or_receive_packages() {
     log.run();
     let returned = log.nodes[1];
     log.state.nodes.get_mut(&returned).unwrap().witness = true;
-    let placement = place(&log.state, &log.state.packages[&p1()], &Barred::default());
+    let placement = place(&log.state, &log.state.packages[&p1()], &ExcludedNodes::default());
     let ruled: Vec<_> = placement.ruled_out.iter().map(|ruled| (ruled.name.clone(), &ruled.obstacle)).collect();
     assert_eq!(ruled, [(node_name(1), &Obstacle::Witness)]);
 }

@@ -3,8 +3,8 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
-use crate::engine::placement::{Barred, place};
+use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
 
 fn requires_containment(log: &Log) -> bool {
     log.state.requires_containment(&p1(), &log.state.packages[&p1()].definition.resources[1])
@@ -58,6 +58,6 @@ fn a_copy_on_a_standby_voids_the_guarantee_and_only_a_certain_one_prevents_moves
         log.say(Command::ReportContainment { package: p1(), node: log.nodes[1], report });
         let entry = &log.state.packages[&p1()];
         assert_eq!(log.state.guarantee(entry, &resource).word(), guarantee);
-        assert_eq!(place(&log.state, entry, &Barred::default()).candidates.len(), nodes, "{class:?}");
+        assert_eq!(place(&log.state, entry, &ExcludedNodes::default()).candidates.len(), nodes, "{class:?}");
     }
 }

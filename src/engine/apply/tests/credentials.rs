@@ -3,8 +3,8 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::credentials::{CredentialChange, Issuer, NewCa, Stage, USER_KEYS_MAX, UserCertificate};
-use crate::engine::operator::{ClientName, Grant, Role};
+use crate::engine::access::credentials::{CredentialChange, Issuer, NewCa, Stage, USER_KEYS_MAX, UserCertificate};
+use crate::engine::access::operator::{ClientName, Grant, Role};
 
 fn alice() -> ClientName {
     ClientName::new("alice").unwrap()

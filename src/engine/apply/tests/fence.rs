@@ -3,7 +3,9 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::fence::{Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice, TIMEOUT_DEFAULT};
+use crate::engine::membership::fence::{
+    Awaiting, FenceAction, FenceDevice, FenceOutcome, LeveledDevice, TIMEOUT_DEFAULT,
+};
 use crate::package::FilesystemResource;
 
 fn device() -> FenceDevice {
@@ -69,7 +71,7 @@ fn unenforced() -> (Log, Token) {
 
 #[test]
 fn a_reported_escape_lowers_the_guarantee_and_the_takeover_waits_even_if_it_is_withdrawn() {
-    use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
+    use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
     let mut log = Log::three();
     log.run();
     log.say(Command::SetFence { node: node_name(0), device: device() });
@@ -348,8 +350,8 @@ fn added_devices_are_ordered_by_level_and_outlive_a_change_of_the_first() {
 
 #[test]
 fn without_a_device_the_resources_decide_the_wait_from_level_eight() {
-    use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
-    use crate::engine::fence::wait::TakeoverWait::{Confirmation, Stop};
+    use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
+    use crate::engine::membership::fence::wait::TakeoverWait::{Confirmation, Stop};
     const FILESYSTEM: &str = "kind = 'filesystem'\ndevice = '/dev/sdz'\nmount = '/srv/z'\ntype = 'xfs'\n";
     const NFS: &str = "kind = 'network_mount'\nsource = 'nas:/z'\nmount = '/srv/z'\ntype = 'nfs4'\n";
     const SCRIPT: &str = "kind = 'script'\nname = 'service'\nstop_timeout = '7s'\n";

@@ -1,9 +1,9 @@
 //! `--keep-running`: a covered session expires only after an acknowledgement, a new session or proof that its node was off.
 
 use super::*;
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome};
 use crate::engine::lease::coverage::{Report, Stage};
-use crate::engine::maintenance::Scope;
+use crate::engine::membership::fence::{FenceAction, FenceDevice, FenceOutcome};
+use crate::engine::scheduling::maintenance::Scope;
 
 const ON: Command = Command::BeginKeepRunning { until: WallMillis(1) };
 const OFF: Command = Command::EndMaintenance { scope: Scope::Everything };

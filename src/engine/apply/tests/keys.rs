@@ -3,8 +3,8 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::event::TEXT_MAX_BYTES;
-use crate::engine::keys::KeyStep;
+use crate::engine::access::keys::KeyStep;
+use crate::engine::reporting::event::TEXT_MAX_BYTES;
 
 fn add(id: u32) -> Command {
     Command::AddKey { id, key: DatagramKey([9; 32]) }

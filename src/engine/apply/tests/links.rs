@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::engine::links::{LinkReport, Obstacle, Path, PathState};
+use crate::engine::network::links::{LinkReport, Obstacle, Path, PathState};
 
 fn link(network: u8, at: usize) -> SocketAddr {
     format!("10.{network}.0.{}:7400", at + 1).parse().unwrap()

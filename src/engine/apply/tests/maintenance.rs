@@ -1,10 +1,10 @@
 //! Maintenance without an end, and its warning.
 
 use super::*;
-use crate::engine::maintenance::{LONG_AFTER, Scope};
-use crate::engine::marker::Author;
-use crate::engine::notice::Severity;
-use crate::engine::planner::{Observations, Step, plan};
+use crate::engine::reporting::marker::Author;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::scheduling::maintenance::{LONG_AFTER, Scope};
+use crate::engine::scheduling::planner::{Observations, Step, plan};
 
 /// Applies the planner's commands about maintenance at this time, and returns their number.
 fn plan_at(log: &mut Log, wall: WallMillis) -> usize {

@@ -30,9 +30,9 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Applied, apply, apply_membership, removal_waits_for_nobody};
-use crate::engine::command::{Entry, NewNode, ReleaseOutcome, StopScope, Takeover};
-use crate::engine::event::Timeline;
-use crate::engine::state::{Cluster, DatagramKey, Phase, ResourceReport, ResourceState};
+use crate::engine::model::command::{Entry, NewNode, ReleaseOutcome, StopScope, Takeover};
+use crate::engine::model::state::{Cluster, DatagramKey, Phase, ResourceReport, ResourceState};
+use crate::engine::reporting::event::Timeline;
 use crate::engine::{
     ClusterId, Command, FOUNDER, Incarnation, Level, LogIndex, NodeId, Nonce, Profile, Rejected, Reply, SessionId,
     SetId, State, Token, WallMillis,
@@ -104,7 +104,7 @@ pub(super) fn package(name: &str, address: &str, nodes: &[usize]) -> Package {
         name: PackageName::new(name).unwrap(),
         description: String::new(),
         nodes: nodes.iter().map(|n| node_name(*n)).collect(),
-        wishes: Constraints::default(),
+        constraints: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip)), resource("program", Kind::Program(program))],
     }
 }

@@ -3,13 +3,13 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::event::TEXT_MAX_BYTES;
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
-use crate::engine::state::Watchdog;
+use crate::engine::model::state::Watchdog;
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::reporting::event::TEXT_MAX_BYTES;
 
 fn say(log: &mut Log, watchdog: Option<Watchdog>) -> Reply {
     let node = log.nodes[1];
-    log.say(Command::SayWatchdog { node, watchdog })
+    log.say(Command::ReportWatchdog { node, watchdog })
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn watchdog_reports_are_stored_and_only_changes_are_events() {
     assert_eq!(say(&mut log, None), Reply::Done);
     assert!(log.state.watchdogs.is_empty());
     assert_eq!(log.event_kinds(before), ["watchdog", "watchdog", "watchdog"]);
-    let stranger = Command::SayWatchdog { node: NodeId(999), watchdog: None };
+    let stranger = Command::ReportWatchdog { node: NodeId(999), watchdog: None };
     assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
 }
 
@@ -38,13 +38,13 @@ fn a_node_can_report_and_withdraw_its_http_address() {
     let node = log.nodes[1];
     let before = log.next();
     let address = Some("10.0.0.2:8091".parse().unwrap());
-    assert_eq!(log.say(Command::SayHttp { node, address }), Reply::Done);
-    assert_eq!(log.say(Command::SayHttp { node, address }), Reply::Already);
+    assert_eq!(log.say(Command::ReportHttp { node, address }), Reply::Done);
+    assert_eq!(log.say(Command::ReportHttp { node, address }), Reply::Already);
     assert_eq!(log.state.http.get(&node).copied(), address);
-    assert_eq!(log.say(Command::SayHttp { node, address: None }), Reply::Done);
+    assert_eq!(log.say(Command::ReportHttp { node, address: None }), Reply::Done);
     assert!(log.state.http.is_empty());
     assert_eq!(log.event_kinds(before), [""; 0]);
-    let stranger = Command::SayHttp { node: NodeId(999), address };
+    let stranger = Command::ReportHttp { node: NodeId(999), address };
     assert_matches!(log.refused(stranger), Rejected::NoSuchNode { .. });
 }
 
@@ -56,8 +56,9 @@ fn dead_interfaces_are_stored_until_they_recover() {
         DeadInterfaces::new(&found)
     };
     let node = log.nodes[1];
-    let say =
-        |log: &mut Log, dead| log.say(Command::SayInterfaces { node, dead, contested: ContestedAddresses::default() });
+    let say = |log: &mut Log, dead| {
+        log.say(Command::ReportInterfaces { node, dead, contested: ContestedAddresses::default() })
+    };
     assert_eq!(say(&mut log, dead(&[("eth1", "has no link")])), Reply::Done);
     assert_eq!(say(&mut log, dead(&[("eth1", "has no link")])), Reply::Already);
     assert_eq!(log.state.interfaces[&node].why("eth1"), Some("has no link"));

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::outage::{OutageDetector, ServiceDetector};
-use crate::engine::recent::RecentEvents;
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
+use crate::engine::reporting::outage::{OutageDetector, ServiceDetector};
+use crate::engine::reporting::recent::RecentEvents;
 
 const NONE: [&str; 0] = [];
 
@@ -36,8 +36,9 @@ fn every_state_without_service_is_reported_once_and_its_end_too() {
         |log, token| log.release(0, token, ReleaseOutcome::Failed { reason: "exit code 1".into() }),
         |log, _| log.say(log.expire(0, &[1, 2], Vec::new())),
         |log, _| {
-            let dead =
-                crate::engine::interfaces::DeadInterfaces::new(&[("eth0".into(), "has no carrier".into())].into());
+            let dead = crate::engine::network::interfaces::DeadInterfaces::new(
+                &[("eth0".into(), "has no carrier".into())].into(),
+            );
             log.state.interfaces.insert(log.nodes[0], dead);
             Reply::Done
         },
@@ -78,13 +79,13 @@ fn a_slow_every_node_start_gets_a_minute_and_so_do_its_dependents() {
     log.say(Command::DefinePackage { definition, replaces: Some(log.state.packages[&p1()].revision) });
     log.run();
     let mut dependent = package("p2", "10.0.0.101", &[0, 1]);
-    dependent.wishes.after = vec![p1()];
+    dependent.constraints.after = vec![p1()];
     let name = dependent.name.clone();
     log.say(Command::DefinePackage { definition: dependent, replaces: None });
     assert_eq!(log.say(Command::RunPackage { package: name, node: None }), Reply::Done);
-    let condition = LocalHealth::Coming;
+    let condition = LocalHealth::Starting;
     let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
-    log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
+    log.say(Command::ReportLocalHealth { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
     let mut detector = OutageDetector::default();
     assert_eq!(pass(&mut log, &mut detector, 59), NONE);
     assert_eq!(pass(&mut log, &mut detector, 1), ["unavailable", "unavailable"]);
@@ -98,9 +99,9 @@ fn the_time_of_a_slow_start_does_not_count_against_the_gap_before_the_assignment
     log.say(Command::DefinePackage { definition, replaces: Some(log.state.packages[&p1()].revision) });
     log.run();
     let mut detector = OutageDetector::default();
-    for (condition, seconds) in [(LocalHealth::Coming, 15), (LocalHealth::Well, 9)] {
+    for (condition, seconds) in [(LocalHealth::Starting, 15), (LocalHealth::Healthy, 9)] {
         let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
-        log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
+        log.say(Command::ReportLocalHealth { package: p1(), node: log.nodes[0], report, steps: Vec::new() });
         assert_eq!(pass(&mut log, &mut detector, seconds), NONE);
     }
     assert_eq!(pass(&mut log, &mut detector, 1), ["unavailable"]);
@@ -115,13 +116,13 @@ fn a_dead_every_node_copy_is_reported_on_a_standby_and_on_the_owner() {
     let (mut log, _, mut detector) = running(log);
     let mut change = |log: &mut Log, at: usize, condition| {
         let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
-        log.say(Command::SayCondition { package: p1(), node: log.nodes[at], report, steps: Vec::new() });
+        log.say(Command::ReportLocalHealth { package: p1(), node: log.nodes[at], report, steps: Vec::new() });
         pass(log, &mut detector, if log.state.packages[&p1()].every_node.len() < 2 { 0 } else { 20 })
     };
-    assert_eq!(change(&mut log, 0, LocalHealth::Well), NONE);
-    assert_eq!(change(&mut log, 1, LocalHealth::Ill), ["degraded"]);
-    assert_eq!(change(&mut log, 0, LocalHealth::Ill), ["unavailable", "degraded"]);
-    assert_eq!(change(&mut log, 0, LocalHealth::Well), ["available", "repaired"]);
+    assert_eq!(change(&mut log, 0, LocalHealth::Healthy), NONE);
+    assert_eq!(change(&mut log, 1, LocalHealth::Unhealthy), ["degraded"]);
+    assert_eq!(change(&mut log, 0, LocalHealth::Unhealthy), ["unavailable", "degraded"]);
+    assert_eq!(change(&mut log, 0, LocalHealth::Healthy), ["available", "repaired"]);
     log.say(log.expire(1, &[0, 2], Vec::new()));
     assert_eq!(pass(&mut log, &mut detector, 20), NONE, "losing the node repairs nothing");
 }

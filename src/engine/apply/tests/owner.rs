@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::state::Eligibility;
+use crate::engine::model::state::Eligibility;
 
 fn switch(log: &Log, token: Token, to: usize) -> Command {
     Command::MovePackage { package: p1(), token, to: log.nodes[to], why: "asked by root".into() }

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::state::{Desired, Eligibility};
+use crate::engine::model::state::{Desired, Eligibility};
 
 fn define(definition: Package, replaces: Option<LogIndex>) -> Command {
     Command::DefinePackage { definition, replaces }
@@ -74,7 +74,7 @@ fn definitions_that_make_no_sense_are_refused() {
 fn a_capacity_change_that_leaves_a_package_without_a_node_is_refused() {
     let mut log = Log::three();
     let mut big = package("big", "10.0.0.102", &[0, 1]);
-    big.wishes.needs = [("memory".to_owned(), 8)].into();
+    big.constraints.needs = [("memory".to_owned(), 8)].into();
     log.say(define(big, None));
     let has = |node: usize, memory: u32| Command::SetCapacities {
         node: node_name(node),
@@ -160,7 +160,7 @@ fn stop_everywhere_halts() {
 
 #[test]
 fn a_deleted_package_leaves_node_maintenance_from_level_4() {
-    use crate::engine::maintenance::{Directive, NodeMaintenance};
+    use crate::engine::scheduling::maintenance::{Directive, NodeMaintenance};
     for (level, remains) in [(Level::THIRD, true), (Level::FOURTH, false)] {
         let mut log = Log::three();
         log.state.level = level;

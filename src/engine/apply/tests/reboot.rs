@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::*;
-use crate::engine::event::Event;
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
-use crate::engine::notice::{Choice, Severity};
-use crate::engine::outage::{OutageDetector, ServiceProblems};
-use crate::engine::placement::readiness::Probed;
-use crate::engine::state::Watchdog;
+use crate::engine::model::state::Watchdog;
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::notice::{Choice, Severity};
+use crate::engine::reporting::outage::{OutageDetector, ServiceProblems};
+use crate::engine::scheduling::placement::readiness::Probed;
 
 const NONE: [&str; 0] = [];
 
@@ -39,7 +39,7 @@ fn alerts(log: &Log) -> Vec<String> {
 }
 
 fn announce(log: &mut Log, at: usize, ends: bool) {
-    log.say(Command::SayEnding { session: log.sessions[at], ends, stops: ends });
+    log.say(Command::ReportShutdown { session: log.sessions[at], ends, stops: ends });
 }
 
 fn expire(log: &mut Log, at: usize) {
@@ -54,7 +54,7 @@ fn wait(log: &mut Log, seconds: u64) {
 
 fn report_network(log: &mut Log, at: usize, is_dead: bool) {
     let dead = DeadInterfaces::new(&is_dead.then(|| ("eth1".into(), "has no carrier".into())).into_iter().collect());
-    log.say(Command::SayInterfaces { node: log.nodes[at], dead, contested: ContestedAddresses::default() });
+    log.say(Command::ReportInterfaces { node: log.nodes[at], dead, contested: ContestedAddresses::default() });
 }
 
 /// n2 reports a problem with its network, with a requirement and with a fence device, or their end.
@@ -79,7 +79,7 @@ fn a_clean_reboot_is_only_informational() {
             wait(&mut log, 599);
         }
         log.register(1, Some(log.sessions[1]));
-        log.say(Command::SayWatchdog { node: log.nodes[1], watchdog: Some(Watchdog::Armed { timeout: Millis(9) }) });
+        log.say(Command::ReportWatchdog { node: log.nodes[1], watchdog: Some(Watchdog::Armed { timeout: Millis(9) }) });
         report_problems(&mut log, true);
         wait(&mut log, 30);
         report_problems(&mut log, false);
@@ -94,7 +94,7 @@ fn a_clean_reboot_is_only_informational() {
 #[test]
 fn a_shutdown_that_stops_a_package_in_maintenance_is_a_warning() {
     let (mut log, token) = running(Level::SIXTH);
-    let scope = crate::engine::maintenance::Scope::Package(p1());
+    let scope = crate::engine::scheduling::maintenance::Scope::Package(p1());
     log.say(Command::BeginMaintenance { scope, until: Some(WallMillis(3_600_000)) });
     announce(&mut log, 0, true);
     assert_eq!(log.release(0, token, ReleaseOutcome::Stopped), Reply::Done);
@@ -191,7 +191,7 @@ fn the_recovery_of_a_watchdog_or_an_interface_is_an_all_clear() {
         let (mut log, _) = running(level);
         let armed = Watchdog::Armed { timeout: Millis(9) };
         for watchdog in [Some(armed.clone()), Some(Watchdog::Unusable { why: "busy".into() }), Some(armed), None] {
-            log.say(Command::SayWatchdog { node: log.nodes[1], watchdog });
+            log.say(Command::ReportWatchdog { node: log.nodes[1], watchdog });
         }
         report_network(&mut log, 1, true);
         report_network(&mut log, 1, false);
@@ -205,7 +205,7 @@ fn the_recovery_of_a_watchdog_or_an_interface_is_an_all_clear() {
 fn a_package_that_only_waits_for_its_base_is_critical_only_if_the_wait_lasts() {
     let (mut log, token) = running(Level::SIXTH);
     let mut definition = package("p2", "10.0.0.101", &[0, 1]);
-    definition.wishes.after = vec![p1()];
+    definition.constraints.after = vec![p1()];
     let package = definition.name.clone();
     log.say(Command::DefinePackage { definition, replaces: None });
     log.say(Command::RunPackage { package: package.clone(), node: None });

@@ -1,12 +1,12 @@
 //! The order in which Redis copies are promoted (R19, R20).
 
 use super::*;
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::placement::unreached;
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
 use crate::engine::replication::{
     Binding, Change, Content, CopyId, CopyReport, Details, Holdings, Monitor, Observation, Positions, RedisDetails,
     Role, Saving, StreamEnd,
 };
+use crate::engine::scheduling::placement::cannot_serve;
 use crate::engine::{Level, VoterTime};
 
 const HISTORY: u64 = 0xa;
@@ -29,9 +29,18 @@ fn with_replicas() -> (Log, Token) {
     log.run();
     log.say(log.seed(0, false));
     for at in 0..3 {
-        let report =
-            LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources: vec![], note: String::new() };
-        log.say(Command::SayCondition { package: p1(), node: log.nodes[at], report: Some(report), steps: Vec::new() });
+        let report = LocalReport {
+            condition: LocalHealth::Healthy,
+            since: WallMillis(0),
+            resources: vec![],
+            note: String::new(),
+        };
+        log.say(Command::ReportLocalHealth {
+            package: p1(),
+            node: log.nodes[at],
+            report: Some(report),
+            steps: Vec::new(),
+        });
         log.has_on_disk(at, content(at));
     }
     let token = promote(&mut log, 0);
@@ -197,7 +206,8 @@ fn a_failed_save_makes_a_primary_leave_only_if_it_refuses_writes() {
         (1, Saving::Works, false),
     ] {
         describe(&mut log, at, RedisDetails { saving, ..RedisDetails::default() });
-        let why = unreached(&log.state, &log.state.packages[&p1()], log.nodes[at]);
+        let why =
+            crate::engine::scheduling::placement::cannot_serve(&log.state, &log.state.packages[&p1()], log.nodes[at]);
         assert_eq!(why.is_some(), cannot_serve, "{at} {saving:?}: {why:?}");
     }
 }
@@ -219,7 +229,7 @@ fn listens_on(log: &mut Log, at: usize, port: u16) {
 }
 
 fn can_serve(log: &Log) -> Vec<bool> {
-    log.nodes.iter().map(|node| unreached(&log.state, &log.state.packages[&p1()], *node).is_none()).collect()
+    log.nodes.iter().map(|node| cannot_serve(&log.state, &log.state.packages[&p1()], *node).is_none()).collect()
 }
 
 #[test]

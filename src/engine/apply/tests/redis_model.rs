@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::engine::VoterTime;
-use crate::engine::everywhere::{LocalHealth, LocalReport};
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
 use crate::engine::replication::{
     Binding, Change, Content, CopyId, CopyReport, Details, Follower, Gap, Holdings, Monitor, Observation, Positions,
     RedisDetails, Role,
@@ -83,11 +83,15 @@ impl World {
         log.say(log.redefinition(crate::package::parse("p1", text).unwrap()));
         log.run();
         log.say(log.seed(0, false));
-        let report =
-            LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources: vec![], note: String::new() };
+        let report = LocalReport {
+            condition: LocalHealth::Healthy,
+            since: WallMillis(0),
+            resources: vec![],
+            note: String::new(),
+        };
         for at in 0..2 {
             let report = Some(report.clone());
-            log.say(Command::SayCondition { package: p1(), node: log.nodes[at], report, steps: Vec::new() });
+            log.say(Command::ReportLocalHealth { package: p1(), node: log.nodes[at], report, steps: Vec::new() });
         }
         let ids = [CopyId(1), CopyId(2)];
         let mut world = Self { log, servers: Default::default(), ids, primary: None, write: Write::Unmade, omitted };

@@ -5,13 +5,13 @@ use proptest::prelude::*;
 use super::standalone::gone_standalone;
 use super::*;
 use crate::engine::VoterTime;
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::planner::{Observations, plan};
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
 use crate::engine::replication::{
     Binding, Change, Content, CopyId, CopyReport, Follower, Group, Monitor, Observation, Password, Positions, Role,
     orders, promotion_blocker,
 };
-use crate::engine::view::{StateWord, package_view};
+use crate::engine::reporting::view::{StateWord, package_view};
+use crate::engine::scheduling::planner::{Observations, plan};
 
 fn database(nodes: &str, settings: &str) -> Package {
     let text = format!(
@@ -168,8 +168,8 @@ fn a_database_that_has_never_had_a_primary_can_get_another_cluster() {
 fn below_level_8_another_cluster_is_refused_in_a_plan_but_replays() {
     let (mut log, _) = Log::with_replica(crate::engine::Level::SEVENTH);
     let new = located("cluster = '17/main'");
-    let batch = crate::engine::batch::Batch { define: vec![new.clone()], delete: Vec::new(), force: true };
-    let plan = crate::engine::batch::plan(log.state.clone(), &batch);
+    let batch = crate::engine::apply::batch::Batch { define: vec![new.clone()], delete: Vec::new(), force: true };
+    let plan = crate::engine::apply::batch::plan(log.state.clone(), &batch);
     assert!(plan.problems[&p1()].contains("docs/guides/postgresql-upgrade.md"), "{plan:?}");
     assert!(matches!(log.say(log.redefinition(new)), Reply::Revision(_)));
 }
@@ -403,7 +403,7 @@ fn a_standby_is_adopted_only_in_place_of_a_stopped_stale_copy_of_a_running_datab
         assert!(refusal.contains(why), "{refusal}");
     };
     let report_controller = |log: &mut Log, report| {
-        log.say(Command::SayCondition { package: p1(), node, report, steps: Vec::new() });
+        log.say(Command::ReportLocalHealth { package: p1(), node, report, steps: Vec::new() });
     };
     assert_refused(&mut log, 0, "is a current copy already");
     assert_refused(&mut log, 1, "is a current copy already");
@@ -411,7 +411,7 @@ fn a_standby_is_adopted_only_in_place_of_a_stopped_stale_copy_of_a_running_datab
 
     log.say(log.change(Change::Drop { node, is_unfit: true, why: String::new() }));
     let running =
-        LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources: vec![], note: String::new() };
+        LocalReport { condition: LocalHealth::Healthy, since: WallMillis(0), resources: vec![], note: String::new() };
     report_controller(&mut log, Some(running));
     assert_refused(&mut log, 1, "run `pkgctl stop p1 --node n2` first");
     report_controller(&mut log, None);

@@ -3,8 +3,8 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::codec::encode;
-use crate::engine::revisions::{REVISIONS_MAX, REVISIONS_MAX_BYTES};
+use crate::engine::base::codec::encode;
+use crate::engine::lifecycle::revisions::{REVISIONS_MAX, REVISIONS_MAX_BYTES};
 
 fn update(log: &mut Log, name: &str, description: String) {
     let address = format!("10.0.1.{}", &name[1..]);

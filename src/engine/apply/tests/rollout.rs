@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::rollout::{Target, definition};
+use crate::engine::lifecycle::rollout::{Target, definition};
 
 fn running(level: Level) -> Log {
     let mut log = Log::three();

@@ -3,13 +3,13 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::check_warning::{CheckProblem, CheckWarning};
-use crate::engine::event::{ResourceStep, StepEnd};
-use crate::engine::everywhere::{LocalHealth, LocalReport};
-use crate::engine::recovery::{PastFailure, PendingKill, RestartReport};
-use crate::engine::serving::Service;
-use crate::engine::state::Eligibility;
-use crate::engine::view::package_view;
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
+use crate::engine::model::state::Eligibility;
+use crate::engine::reporting::check_warning::{CheckProblem, CheckWarning};
+use crate::engine::reporting::event::{ResourceStep, StepEnd};
+use crate::engine::reporting::recovery::{PastFailure, PendingKill, RestartReport};
+use crate::engine::reporting::serving::Service;
+use crate::engine::reporting::view::package_view;
 
 const CAUSE: &str = "program is unhealthy: no answer";
 
@@ -113,9 +113,9 @@ fn an_every_node_resource_that_is_left_unhealthy_on_the_owner_does_not_serve() {
     log.state.packages.get_mut(&p1()).unwrap().definition.resources[1].on = On::EveryNode;
     let name = ResourceName::new("program").unwrap();
     let resources = vec![ResourceReport { name, state: ResourceState::Failed, detail: CAUSE.into() }];
-    let report = LocalReport { condition: LocalHealth::Well, since: WallMillis(0), resources, note: String::new() };
+    let report = LocalReport { condition: LocalHealth::Healthy, since: WallMillis(0), resources, note: String::new() };
     let before = log.state.applied;
-    log.say(Command::SayCondition { package: p1(), node: log.nodes[0], report: Some(report), steps: Vec::new() });
+    log.say(Command::ReportLocalHealth { package: p1(), node: log.nodes[0], report: Some(report), steps: Vec::new() });
     assert_not_serving(&log, CAUSE);
     assert_eq!(log.event_kinds(before), ["ill"], "the history records the outage");
 }

@@ -4,8 +4,8 @@ use std::assert_matches;
 
 use super::*;
 use crate::engine::check;
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, TIMEOUT_DEFAULT};
-use crate::engine::standalone::{Alone, go_standalone};
+use crate::engine::membership::fence::{FenceAction, FenceDevice, FenceOutcome, TIMEOUT_DEFAULT};
+use crate::engine::membership::standalone::{Alone, go_standalone};
 
 /// The random values and operator input that force-standalone needs.
 pub(crate) fn alone() -> Alone {
@@ -84,7 +84,7 @@ fn no_package_is_assigned_until_all_other_nodes_are_confirmed_off() {
     assert_matches!(log.refused(confirm(1)), Rejected::NobodyWaits { .. } | Rejected::NoSuchNode { .. });
     assert_eq!(log.say(confirm(2)), Reply::Done);
     assert!(why_not(&mut log).contains("--unlisted"));
-    assert_matches!(log.refused(Command::SayWhole), Rejected::FormersLeft { .. });
+    assert_matches!(log.refused(Command::EndStandalone), Rejected::FormersLeft { .. });
     assert_eq!(log.say(Command::ConfirmUnlisted), Reply::Done);
     assert_eq!(log.say(Command::ConfirmUnlisted), Reply::Already);
     let Reply::Token(token) = log.say(assign(&log)) else { panic!("not given") };
@@ -151,8 +151,8 @@ fn ending_standalone_mode_deletes_the_former_members() {
         drop(log.say(confirm(at)));
     }
     log.say(Command::ConfirmUnlisted);
-    assert_eq!(log.say(Command::SayWhole), Reply::Done);
+    assert_eq!(log.say(Command::EndStandalone), Reply::Done);
     assert_eq!((&log.state.standalone, log.state.fence_devices.len()), (&None, 0));
-    assert_eq!(log.refused(Command::SayWhole), Rejected::NotAlone);
+    assert_eq!(log.refused(Command::EndStandalone), Rejected::NotAlone);
     assert_eq!(log.refused(Command::ConfirmUnlisted), Rejected::NotAlone);
 }

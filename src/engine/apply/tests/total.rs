@@ -4,16 +4,17 @@ use proptest::prelude::*;
 
 use super::standalone::gone_standalone;
 use super::*;
-use crate::engine::check_warning::{CheckProblem, CheckWarning};
-use crate::engine::containment::{ContainmentReport, Hazard, HazardClass};
-use crate::engine::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
-use crate::engine::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::access::operator::{ClientName, Grant, Role};
+use crate::engine::base::codec;
+use crate::engine::check;
 use crate::engine::kv::{self, Change, Compare, Condition, Guard, Key, RequestId, Test, Txn};
-use crate::engine::operator::{ClientName, Grant, Role};
-use crate::engine::recovery::{RestartCount, RestartReport};
-use crate::engine::state::{ResourceReport, ResourceState, Watchdog};
-use crate::engine::two_node::FencingChoices;
-use crate::engine::{check, codec};
+use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
+use crate::engine::membership::fence::{FenceAction, FenceDevice, FenceOutcome, LeveledDevice};
+use crate::engine::membership::two_node::FencingChoices;
+use crate::engine::model::state::{ResourceReport, ResourceState, Watchdog};
+use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
+use crate::engine::reporting::check_warning::{CheckProblem, CheckWarning};
+use crate::engine::reporting::recovery::{RestartCount, RestartReport};
 
 /// Small numbers match existing ids; large ones probe for overflows.
 fn number() -> impl Strategy<Value = u64> {
@@ -82,7 +83,7 @@ fn fencing() -> impl Strategy<Value = Command> {
             },
         }),
         a_node().prop_map(|node| Command::ConfirmFence { node }),
-        prop_oneof![Just(Command::ConfirmUnlisted), Just(Command::SayWhole)],
+        prop_oneof![Just(Command::ConfirmUnlisted), Just(Command::EndStandalone)],
     ]
 }
 
@@ -131,11 +132,11 @@ fn nodes_and_leases() -> impl Strategy<Value = Command> {
         }),
         (0..5usize).prop_map(|at| Command::RemoveNode { node: node_name(at) }),
         (0..5usize).prop_map(|at| Command::KeepNode { node: node_name(at) }),
-        (number(), prop::option::of(number())).prop_map(|(node, ms)| Command::SayWatchdog {
+        (number(), prop::option::of(number())).prop_map(|(node, ms)| Command::ReportWatchdog {
             node: NodeId(node),
             watchdog: ms.map(|ms| Watchdog::Armed { timeout: Millis(ms) }),
         }),
-        (number(), any::<bool>()).prop_map(|(node, there)| Command::SayHttp {
+        (number(), any::<bool>()).prop_map(|(node, there)| Command::ReportHttp {
             node: NodeId(node),
             address: there.then(|| ([10, 0, 0, 1], 8091).into()),
         }),
@@ -143,14 +144,14 @@ fn nodes_and_leases() -> impl Strategy<Value = Command> {
             .prop_map(|(node, has_target)| Command::ReportNotifier { node: NodeId(node), has_target }),
         (number(), "eth[01]", any::<bool>()).prop_map(|(node, name, works)| {
             let dead = if works { BTreeMap::new() } else { BTreeMap::from([(name, "has no link".to_owned())]) };
-            Command::SayInterfaces {
+            Command::ReportInterfaces {
                 node: NodeId(node),
                 dead: DeadInterfaces::new(&dead),
                 contested: ContestedAddresses::default(),
             }
         }),
         (0..4u32).prop_map(|to| Command::RaiseLevel { to: Level(to) }),
-        (number(), any::<bool>(), any::<bool>()).prop_map(|(session, ends, stops)| Command::SayEnding {
+        (number(), any::<bool>(), any::<bool>()).prop_map(|(session, ends, stops)| Command::ReportShutdown {
             session: SessionId(session),
             ends,
             stops
@@ -193,7 +194,7 @@ fn keys() -> impl Strategy<Value = Command> {
         Just(Command::RotateKey),
         any::<bool>().prop_map(|on| Command::SetTwoNode { on, fence_delay: None, choices: FencingChoices::default() }),
         ("[ab]", number(), prop::option::of("[xy]"))
-            .prop_map(|(target, up_to, lost)| { Command::SayTold { target, up_to: LogIndex(up_to), lost } }),
+            .prop_map(|(target, up_to, lost)| { Command::ReportDelivery { target, up_to: LogIndex(up_to), lost } }),
         id().prop_map(|id| Command::AddKey { id, key: DatagramKey([2; 32]) }),
         (number(), number(), number()).prop_map(|(node, nonce, at)| {
             Command::HaveKeys { node: NodeId(node), nonce: Nonce(nonce), at: LogIndex(at) }
@@ -238,13 +239,17 @@ fn owners() -> impl Strategy<Value = Command> {
             .prop_map(|(package, node, problem)| Command::ReportReadiness { package, node: NodeId(node), problem }),
         (number(), number()).prop_map(|(node, ms)| {
             let (unheard_for, unleased_for) = (Millis(ms), Some(Millis(ms)));
-            let loss = crate::engine::event::QuorumLoss { unheard_for, unleased_for, unreachable: vec![node_name(0)] };
+            let loss = crate::engine::reporting::event::QuorumLoss {
+                unheard_for,
+                unleased_for,
+                unreachable: vec![node_name(0)],
+            };
             Command::ReportQuorumLoss { node: NodeId(node), loss }
         }),
         (number(), number()).prop_map(|(node, ms)| Command::ReportPowerOff { node: NodeId(node), took: Millis(ms) }),
         (package_name(), number()).prop_map(|(package, id)| Command::EndStopWait { package, session: SessionId(id) }),
         package_name().prop_map(|package| Command::WarnOfMaintenance {
-            scope: crate::engine::maintenance::Scope::Package(package)
+            scope: crate::engine::scheduling::maintenance::Scope::Package(package)
         }),
         (package_name(), number(), ".{0,600}", 0..300usize).prop_map(|(package, node, why, count)| {
             let resource = ResourceName::new("program").unwrap();

@@ -4,9 +4,9 @@ use std::assert_matches;
 
 use super::*;
 use crate::engine::apply::{PeerOff, take_over};
-use crate::engine::fence::{FenceAction, FenceDevice, LeveledDevice, TIMEOUT_DEFAULT};
-use crate::engine::two_node::FencingChoices;
-use crate::engine::two_node::NotCurrent;
+use crate::engine::membership::fence::{FenceAction, FenceDevice, LeveledDevice, TIMEOUT_DEFAULT};
+use crate::engine::membership::two_node::FencingChoices;
+use crate::engine::membership::two_node::NotCurrent;
 
 const UNCHOSEN: FencingChoices = FencingChoices { is_delay_set: false, without_gateway: false };
 const ON: Command = Command::SetTwoNode { on: true, fence_delay: None, choices: UNCHOSEN };
@@ -51,13 +51,13 @@ fn only_one_node_departs_and_only_after_its_packages() {
     let departing = |log: &Log| [0, 1].map(|at| log.state.is_departing(log.nodes[at]));
     log.run();
     let token = log.assign(0);
-    log.say(Command::SayEnding { session: log.sessions[0], ends: true, stops: true });
+    log.say(Command::ReportShutdown { session: log.sessions[0], ends: true, stops: true });
     assert_eq!(departing(&log), [false, false]);
     log.report(token, Phase::Held);
     assert_eq!(departing(&log), [true, false], "a failed stop does not prevent the shutdown");
     log.release(0, token, ReleaseOutcome::Stopped);
     assert_eq!(departing(&log), [true, false]);
-    log.say(Command::SayEnding { session: log.sessions[1], ends: true, stops: true });
+    log.say(Command::ReportShutdown { session: log.sessions[1], ends: true, stops: true });
     assert_eq!(departing(&log), [false, false]);
     log.change_lease_voters(&[1]);
     assert_eq!(departing(&log), [true, false], "a departure that has begun is completed");

@@ -1,11 +1,11 @@
 //! The status of a package as log entries are applied.
 
 use super::*;
-use crate::engine::codec;
-use crate::engine::ledger::Ledger;
-use crate::engine::placement::Obstacle;
-use crate::engine::reason::Reason;
-use crate::engine::view::{PackageView, package_view};
+use crate::engine::base::codec;
+use crate::engine::reporting::ledger::Ledger;
+use crate::engine::reporting::reason::Reason;
+use crate::engine::reporting::view::{PackageView, package_view};
+use crate::engine::scheduling::placement::Obstacle;
 
 fn view(log: &Log) -> PackageView {
     package_view(&log.state, &p1()).unwrap()

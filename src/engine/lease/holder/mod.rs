@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::coverage::Order;
 use super::extension::Extension;
 use super::{Knowledge, Message, Refusal, Rule, Rules, majority};
-use crate::engine::profile::lease_length;
+use crate::engine::base::profile::lease_length;
 use crate::engine::{HolderTime, NodeId, Nonce, SessionId, SetId};
 use crate::package::Millis;
 

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::record::SessionRecord;
 use super::{Knowledge, Message, Refusal, Rule, Rules};
-use crate::engine::command::TTL_MAX;
+use crate::engine::model::command::TTL_MAX;
 use crate::engine::{Incarnation, LogIndex, NodeId, Nonce, SessionId, VoterTime};
 use crate::package::Millis;
 

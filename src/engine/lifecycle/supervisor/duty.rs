@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::engine::dependencies::{lack, parted, stops_first};
-use crate::engine::placement::{Barred, eligible, place, unreached};
-use crate::engine::reason::Reason;
-use crate::engine::rollout::{self, Stage, Target};
-use crate::engine::state::{Desired, Eligibility, PackageEntry, State};
+use crate::engine::lifecycle::rollout::{self, Stage, Target};
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry, State};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::{parted, stops_first, unmet_dependency};
+use crate::engine::scheduling::placement::{ExcludedNodes, cannot_serve, eligible, place};
 use crate::engine::{LogIndex, NodeId, SessionId, Token};
 use crate::package::{NodeName, On, Package, Resource};
 
@@ -22,7 +22,7 @@ pub enum Duty {
         session: SessionId,
         definition: Arc<Package>,
         /// The package is in maintenance: its resources are monitored but not started or stopped.
-        hands_off: bool,
+        is_in_maintenance: bool,
     },
     /// Stop the resources and release the package.
     Yield {
@@ -45,7 +45,7 @@ pub struct Grounds {
     /// The package has to leave this node.
     yields: bool,
     /// The package is in maintenance.
-    hands_off: bool,
+    is_in_maintenance: bool,
     stage: Stage,
     /// The package uses a provider, and is being switched over from another node.
     pub(crate) can_return: bool,
@@ -56,12 +56,22 @@ impl Grounds {
     pub fn of(state: &State, node: NodeId, session: SessionId, entry: &PackageEntry) -> Option<Self> {
         let owner = entry.owner.as_ref().filter(|o| o.session == session)?;
         let yields = reason_to_yield(state, node, entry).is_some();
-        let hands_off = in_maintenance(state, entry);
+        let is_in_maintenance = in_maintenance(state, entry);
         let stage = rollout::stage(state, entry, Target::Owner);
         let can_return = state.origin(entry).is_some_and(|(origin, _)| {
-            origin != node && !state.is_being_removed_or_stopping(origin) && unreached(state, entry, origin).is_none()
+            origin != node
+                && !state.is_being_removed_or_stopping(origin)
+                && cannot_serve(state, entry, origin).is_none()
         }) && entry.definition.resources.iter().any(Resource::uses_provider);
-        Some(Self { token: owner.token, session, revision: entry.revision, yields, hands_off, stage, can_return })
+        Some(Self {
+            token: owner.token,
+            session,
+            revision: entry.revision,
+            yields,
+            is_in_maintenance,
+            stage,
+            can_return,
+        })
     }
 
     /// The summary for the every-node resources; `None` if the package has none or does not list `node`.
@@ -70,14 +80,14 @@ impl Grounds {
         entry.definition.on(On::EveryNode).next()?;
         entry.eligibility.get(name)?;
         let yields = why_not_here(state, node, entry, name).is_some();
-        let hands_off = in_maintenance(state, entry);
+        let is_in_maintenance = in_maintenance(state, entry);
         let stage = rollout::stage(state, entry, Target::Node(node));
         Some(Self {
             token: Token::NONE,
             session: SessionId::NONE,
             revision: entry.revision,
             yields,
-            hands_off,
+            is_in_maintenance,
             stage,
             can_return: false,
         })
@@ -104,7 +114,7 @@ pub fn duty(state: &State, node: NodeId, session: SessionId, entry: &PackageEntr
     let Some(owner) = entry.owner.as_ref().filter(|o| o.session == session) else { return Duty::None };
     let definition = Arc::new(rollout::definition(state, entry, Target::Owner).part(On::Owner));
     match reason_to_yield(state, node, entry) {
-        None => Duty::Own { token: owner.token, session, definition, hands_off: in_maintenance(state, entry) },
+        None => Duty::Own { token: owner.token, session, definition, is_in_maintenance: in_maintenance(state, entry) },
         Some(why) => Duty::Yield { token: owner.token, session, definition, why },
     }
 }
@@ -118,7 +128,7 @@ pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Dut
     let session = SessionId::NONE;
     let definition = Arc::new(rollout::definition(state, entry, Target::Node(node)).part(On::EveryNode));
     match why_not_here(state, node, entry, &member.name) {
-        None => Duty::Own { token, session, definition, hands_off: in_maintenance(state, entry) },
+        None => Duty::Own { token, session, definition, is_in_maintenance: in_maintenance(state, entry) },
         Some(why) => Duty::Yield { token, session, definition, why },
     }
 }
@@ -126,7 +136,7 @@ pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Dut
 /// Why the every-node resources must not run on `node`. Only an operator's action stops them, not a failure of the
 /// package there, and they keep running while the node owns the package.
 fn why_not_here(state: &State, node: NodeId, entry: &PackageEntry, name: &NodeName) -> Option<String> {
-    if entry.owner.as_ref().is_some_and(|owner| owner.node == node) {
+    if entry.is_owned_by(node) {
         return None;
     }
     why_stopped(state, node, entry, name)
@@ -152,7 +162,7 @@ pub(crate) fn why_stopped(state: &State, node: NodeId, entry: &PackageEntry, nam
 }
 
 fn in_maintenance(state: &State, entry: &PackageEntry) -> bool {
-    state.maintenance.of(&entry.definition.name).is_some()
+    state.maintenance.of(entry.name()).is_some()
 }
 
 /// [`reason_to_stop`], deferred until the package's dependents, and the packages that it displaces, have stopped.
@@ -180,7 +190,7 @@ pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Opti
     if in_maintenance(state, entry) {
         return None;
     }
-    if let Some(unmet_dependency) = lack(state, entry) {
+    if let Some(unmet_dependency) = unmet_dependency(state, entry) {
         return Some(unmet_dependency);
     }
     let base = parted(state, entry, node)?;
@@ -205,7 +215,7 @@ pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Opt
     if stops && in_maintenance(state, entry) {
         return Some(format!("{name} is shutting down during maintenance"));
     }
-    if stops && place(state, entry, &Barred::default()).candidates.is_empty() {
+    if stops && place(state, entry, &ExcludedNodes::default()).candidates.is_empty() {
         return Some(format!("{name} is shutting down, and no other node can take over"));
     }
     eligible(entry, name).err().map(|why| format!("{name} {why}"))

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::health::Health;
-use super::{Busy, Ended, Finding, Opening, Phase, ResourceState, Slot, Supervisor, Work};
-use crate::engine::marker::Marker;
+use super::{Busy, CheckResult, Ended, Opening, Phase, ResourceState, Slot, Supervisor, Work};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{Token, VoterTime};
 use crate::package::{Millis, ResourceName};
 
@@ -43,7 +43,7 @@ pub enum UnitActivity {
 /// A health check of a unit.
 #[derive(Clone, Debug)]
 pub(crate) struct UnitCheck {
-    pub finding: Finding,
+    pub finding: CheckResult,
     /// When it began, on systemd's clock.
     pub began_us: u64,
     /// None if the check has passed, or systemd has not answered.
@@ -133,7 +133,7 @@ impl Supervisor {
         }
         let (work, index) = self.monitored_slot(name, token)?;
         let slot = &mut work.slots[index];
-        if work.hands_off || !slot.may_await_upgrade() || slot.state == ResourceState::Stopping {
+        if work.is_in_maintenance || !slot.may_await_upgrade() || slot.state == ResourceState::Stopping {
             return None;
         }
         slot.external.exit = Some(ended.clone());
@@ -172,7 +172,7 @@ impl Supervisor {
     fn await_upgrade(&mut self, name: &ResourceName, token: Token, manager: &'static str, now: VoterTime) -> bool {
         let Some((work, index)) = self.monitored_slot(name, token) else { return false };
         let slot = &mut work.slots[index];
-        if work.hands_off || !slot.may_await_upgrade() {
+        if work.is_in_maintenance || !slot.may_await_upgrade() {
             return false;
         }
         slot.external.upgrade.get_or_insert(Upgrade { manager, since: now });
@@ -201,16 +201,16 @@ impl Supervisor {
         let was_up = slot.is_up();
         let mut note = None;
         let finding = match activity {
-            _ if slot.external.has_pending_exit() => Finding::Unknown { why: "the unit has exited".to_owned() },
+            _ if slot.external.has_pending_exit() => CheckResult::Unknown { why: "the unit has exited".to_owned() },
             _ if slot.external.awaits_upgrade() => {
                 note = work.continue_upgrade(index, activity, now);
-                Finding::Unknown { why: "the unit is being upgraded".to_owned() }
+                CheckResult::Unknown { why: "the unit is being upgraded".to_owned() }
             }
-            _ if finding == Finding::Well => {
+            _ if finding == CheckResult::Healthy => {
                 slot.external.passed_us = began_us;
                 finding
             }
-            _ if work.hands_off => finding,
+            _ if work.is_in_maintenance => finding,
             Some(UnitActivity::Started { ago, began_us, timeout }) => {
                 slot.external.timeout = timeout;
                 if began_us > slot.external.passed_us {
@@ -219,7 +219,7 @@ impl Supervisor {
                 finding
             }
             Some(UnitActivity::Stopping { ago }) if ago < slot.resource.stop_timeout.duration() => {
-                Finding::Unknown { why: "systemd is stopping the unit".to_owned() }
+                CheckResult::Unknown { why: "systemd is stopping the unit".to_owned() }
             }
             // The leash is still open if the agent has restarted during the wait, or if a timer's job is running.
             Some(UnitActivity::Upgrading { manager }) if slot.may_await_upgrade() => {
@@ -251,7 +251,7 @@ impl Work {
         let why = match activity {
             Some(UnitActivity::Started { timeout, .. }) => {
                 slot.external.timeout = timeout;
-                slot.is_manual = self.hands_off;
+                slot.is_manual = self.is_in_maintenance;
                 "active".clone_into(&mut slot.detail);
                 slot.health.await_first_check_again(now + slot.open_timeout());
                 "the unit was started during the package upgrade".to_owned()

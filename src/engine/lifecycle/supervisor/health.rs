@@ -8,10 +8,10 @@ use std::time::Duration;
 use super::progress::MAINTENANCE_NOTE;
 use super::warnings::RecentChecks;
 use super::{Action, Duty, Phase, ResourceReport, ResourceState, Slot, Supervisor, Work};
-use crate::engine::backoff::Backoff;
-use crate::engine::marker::Marker;
+use crate::engine::base::backoff::Backoff;
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{Token, VoterTime};
-use crate::package::{Millis, Question, ResourceName};
+use crate::package::{CheckMethod, Millis, ResourceName};
 
 /// The initial retry interval until the first check passes. It doubles, up to the check's own interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -20,11 +20,11 @@ const INCONCLUSIVE_RETRY: Duration = Duration::from_millis(500);
 
 /// The result of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum CheckResult {
     /// The check passed.
-    Well,
+    Healthy,
     /// The check failed or timed out.
-    Ill { why: String },
+    Unhealthy { why: String },
     /// The resource is definitely not running.
     Gone { why: String },
     /// Inconclusive: the check could not be run, or its result says nothing about the resource.
@@ -226,7 +226,7 @@ impl Supervisor {
     }
 
     /// Processes the result of a check.
-    pub(super) fn checked(&mut self, name: &ResourceName, token: Token, finding: Finding, now: VoterTime) {
+    pub(super) fn checked(&mut self, name: &ResourceName, token: Token, finding: CheckResult, now: VoterTime) {
         let Some(work) = self.work.as_mut().filter(|work| work.token == token) else { return };
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
         if !slot.health.in_flight {
@@ -240,14 +240,14 @@ impl Supervisor {
         slot.health.recent.end(&finding, now);
         slot.health.next_at = Some(now + check.every.duration());
         slot.health.last_error = match &finding {
-            Finding::Well => None,
-            Finding::Ill { why } | Finding::Gone { why } => Some(why.clone()),
-            Finding::Unknown { .. } => slot.health.last_error.take(),
+            CheckResult::Healthy => None,
+            CheckResult::Unhealthy { why } | CheckResult::Gone { why } => Some(why.clone()),
+            CheckResult::Unknown { .. } => slot.health.last_error.take(),
         };
-        slot.health.unverified = slot.health.unverified.saturating_sub(u8::from(finding == Finding::Well));
-        slot.health.is_gone = matches!(finding, Finding::Gone { .. });
+        slot.health.unverified = slot.health.unverified.saturating_sub(u8::from(finding == CheckResult::Healthy));
+        slot.health.is_gone = matches!(finding, CheckResult::Gone { .. });
         match (finding, slot.health.awaits_first_check()) {
-            (Finding::Unknown { .. }, _) => {
+            (CheckResult::Unknown { .. }, _) => {
                 slot.health.next_at = Some(now + INCONCLUSIVE_RETRY.min(check.every.duration()))
             }
             (_, false) if slot.resource.uses_provider() => {
@@ -258,22 +258,22 @@ impl Supervisor {
                     self.reports.push(work.report(note));
                 }
             }
-            (Finding::Well, true) => {
+            (CheckResult::Healthy, true) => {
                 slot.health.first_check_deadline = None;
                 slot.health.failed = 0;
                 slot.state = ResourceState::Up;
                 work.report_recovery(name, &mut self.reports);
             }
-            (Finding::Well, false) => {
+            (CheckResult::Healthy, false) => {
                 slot.health.failed = 0;
                 if std::mem::take(&mut slot.health.is_reported_as_failed) {
                     let note = format!("{} is healthy again", slot.resource.label());
                     self.reports.push(work.report(note));
                 }
             }
-            (Finding::Ill { why } | Finding::Gone { why }, true) => {
+            (CheckResult::Unhealthy { why } | CheckResult::Gone { why }, true) => {
                 // A command on the host may restart the service each time that it fails.
-                let is_on_host = matches!(check.question, Question::HostCommand(_));
+                let is_on_host = matches!(check.question, CheckMethod::HostCommand(_));
                 let first = if is_on_host { check.every.duration() } else { FIRST_PAUSE };
                 let backoff = Backoff { first, max: check.every.duration() };
                 slot.health.next_at = Some(now + backoff.nth(slot.health.failed));
@@ -284,7 +284,7 @@ impl Supervisor {
                     self.reports.push(work.report(note));
                 }
             }
-            (Finding::Ill { why } | Finding::Gone { why }, false) => {
+            (CheckResult::Unhealthy { why } | CheckResult::Gone { why }, false) => {
                 if slot.health.failed == 0 || slot.health.failing_since.is_none() {
                     // A hung service has been down for the whole timeout.
                     slot.health.failing_since = Some(began_at);
@@ -303,7 +303,7 @@ impl Supervisor {
         let Some(slot) = work.slots.iter_mut().find(|slot| slot.resource.name == *name) else { return };
         let name = slot.resource.label();
         let failed = slot.health.failed;
-        if work.hands_off {
+        if work.is_in_maintenance {
             if !std::mem::replace(&mut slot.health.is_reported_as_failed, true) {
                 self.reports.push(work.report(format!("{name} is unhealthy: {why}; {MAINTENANCE_NOTE}")));
             }

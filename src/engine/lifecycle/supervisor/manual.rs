@@ -23,7 +23,7 @@ impl Work {
             if slot.external.awaits_upgrade() {
                 continue;
             }
-            if !self.hands_off {
+            if !self.is_in_maintenance {
                 if std::mem::take(&mut slot.is_manual) && slot.state == ResourceState::Starting {
                     (slot.opening, slot.health) = (None, Health::default());
                 }

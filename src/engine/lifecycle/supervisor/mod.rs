@@ -37,7 +37,7 @@ pub use self::external::UnitActivity;
 pub(crate) use self::external::UnitCheck;
 pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;
-pub use health::Finding;
+pub use health::CheckResult;
 pub use transitions::{Course, Turn};
 
 use std::collections::BTreeSet;
@@ -48,10 +48,10 @@ use self::health::Health;
 use self::reporting::LastReport;
 use self::restarts::Restarts;
 use self::update::Update;
-use crate::engine::command::ReleaseOutcome;
-use crate::engine::recovery::RestartCount;
-use crate::engine::rollout::Stage;
-use crate::engine::state::{Phase, ResourceReport, ResourceState};
+use crate::engine::lifecycle::rollout::Stage;
+use crate::engine::model::command::ReleaseOutcome;
+use crate::engine::model::state::{Phase, ResourceReport, ResourceState};
+use crate::engine::reporting::recovery::RestartCount;
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::{On, Package, Resource, ResourceName};
@@ -78,7 +78,7 @@ pub enum Input {
     /// A program exited unexpectedly.
     Exited { resource: ResourceName, token: Token, ended: Ended },
     /// An [`Action::Check`] has ended.
-    Checked { resource: ResourceName, token: Token, finding: Finding },
+    Checked { resource: ResourceName, token: Token, finding: CheckResult },
     /// The resource was stopped by the lease deadline, or from outside pkgctl.
     Lapsed { resource: ResourceName, token: Token, why: String },
     /// The session has ended, and all its resources are down.
@@ -225,7 +225,7 @@ struct Work {
     /// See [`Supervisor::set_alone`].
     is_alone: bool,
     /// The package is in maintenance: resources are monitored, but neither started nor stopped after a failure.
-    hands_off: bool,
+    is_in_maintenance: bool,
     /// Health ports and routes stay closed, because the every-node resources are down.
     withholds_advertisements: bool,
     update: Update,
@@ -332,7 +332,7 @@ impl Supervisor {
         loop {
             self.begin_duty(now);
             let work = self.work.as_mut()?;
-            work.withholds_advertisements = self.is_local_service_down && !work.hands_off;
+            work.withholds_advertisements = self.is_local_service_down && !work.is_in_maintenance;
             work.is_alone = self.is_alone;
             work.enter(self.stage, &mut self.reports);
             if !may_start && work.starts_next(&self.duty, now) {
@@ -420,8 +420,8 @@ impl Supervisor {
     }
 
     fn set_duty(&mut self, duty: Duty) {
-        let hands_off = matches!(duty, Duty::Own { hands_off: true, .. });
-        self.work.iter_mut().for_each(|work| work.hands_off = hands_off);
+        let is_in_maintenance = matches!(duty, Duty::Own { is_in_maintenance: true, .. });
+        self.work.iter_mut().for_each(|work| work.is_in_maintenance = is_in_maintenance);
         self.duty = duty;
     }
 
@@ -435,9 +435,9 @@ impl Supervisor {
             self.duty = Duty::None;
         }
         self.work = match &self.duty {
-            Duty::Own { token, session, definition, hands_off } => {
+            Duty::Own { token, session, definition, is_in_maintenance } => {
                 let mut work = Work::new(*token, *session, definition.as_ref().clone(), Phase::Starting);
-                work.hands_off = *hands_off;
+                work.is_in_maintenance = *is_in_maintenance;
                 if failed == Some(*token) {
                     work.retry_at = self.attempts.allow(u32::MAX, COUNTED_WITHIN, now).map(|pause| now + pause);
                 } else {
@@ -473,7 +473,7 @@ impl Work {
             released: false,
             has_started_release: false,
             is_alone: false,
-            hands_off: false,
+            is_in_maintenance: false,
             withholds_advertisements: false,
             update: Update::default(),
         }

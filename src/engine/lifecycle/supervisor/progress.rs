@@ -8,9 +8,9 @@ use super::{
     Action, Busy, Duty, EarlyExit, Ended, Lost, Opening, REFUSED_MAX, REFUSED_RETRY, Report, STOP_RETRY, Settled, Slot,
     Supervisor, Work,
 };
-use crate::engine::command::ReleaseOutcome;
-use crate::engine::marker::Marker;
-use crate::engine::state::{Phase, ResourceState};
+use crate::engine::model::command::ReleaseOutcome;
+use crate::engine::model::state::{Phase, ResourceState};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::kind::Hold;
 use crate::package::text::same_resources;
@@ -31,13 +31,13 @@ impl Supervisor {
         }
         let stays = matches!(self.duty, Duty::Own { .. });
         let mut work = Work::new(token, *session, definition.as_ref().clone(), Phase::Running);
-        work.hands_off = matches!(self.duty, Duty::Own { hands_off: true, .. });
+        work.is_in_maintenance = matches!(self.duty, Duty::Own { is_in_maintenance: true, .. });
         for slot in work.slots.iter_mut().filter(|s| up.contains(&s.resource.name)) {
             slot.detail = "found running".to_owned();
             // The first check is known to have passed only if the package was reported as running.
             match slot.resource.check {
                 // During maintenance, a unit's leash is open even if the operator has stopped the unit.
-                Some(_) if work.hands_off && slot.resource.hold().unit().is_some() => {
+                Some(_) if work.is_in_maintenance && slot.resource.hold().unit().is_some() => {
                     (slot.state, slot.is_manual) = (ResourceState::Starting, true);
                     slot.health.await_first_check(now + slot.open_timeout());
                 }
@@ -170,7 +170,7 @@ impl Supervisor {
 
     /// Fails a completed start whose processes turned out not to be contained. Returns false if the resource keeps running.
     pub(crate) fn reject_start(&mut self, name: &ResourceName, token: Token, why: String) -> bool {
-        let applies = self.work.as_ref().is_some_and(|work| work.token == token && !work.hands_off);
+        let applies = self.work.as_ref().is_some_and(|work| work.token == token && !work.is_in_maintenance);
         if applies && self.monitored_work().is_some() {
             self.fail_start(name, why);
         }
@@ -249,7 +249,7 @@ impl Supervisor {
         if !keep || work.release_outcome.is_some() {
             return;
         }
-        if work.hands_off {
+        if work.is_in_maintenance {
             return self.reports.push(work.report(format!("{problem}; {MAINTENANCE_NOTE}")));
         }
         // The copy was demoted for a planned restart, which is not a failure.
@@ -443,7 +443,7 @@ impl Work {
     }
 
     pub(super) fn give_up(&mut self, reason: String, reports: &mut Vec<Report>) {
-        if self.hands_off {
+        if self.is_in_maintenance {
             return reports.push(self.report(format!("{reason}; {MAINTENANCE_NOTE}")));
         }
         if self.update.handles_failures() {
@@ -485,7 +485,8 @@ impl Work {
     /// Whether the next action is a start that may be deferred, with no more urgent action due.
     pub(super) fn starts_next(&self, duty: &Duty, now: VoterTime) -> bool {
         let Duty::Own { token, definition, .. } = duty else { return false };
-        let goes_up = *token == self.token && self.release_outcome.is_none() && !self.released && !self.hands_off;
+        let goes_up =
+            *token == self.token && self.release_outcome.is_none() && !self.released && !self.is_in_maintenance;
         let due =
             |slot: &Slot| slot.is_to_be_started() && !self.is_withheld(slot) && slot.restarts.pause_ends().is_none();
         let opens = self.slots.iter().any(|slot| slot.opening == Some(Opening::Due) || slot.health.is_unhealthy);
@@ -496,20 +497,20 @@ impl Work {
     }
 
     fn go_up(&mut self, definition: &Package, now: VoterTime, reports: &mut Vec<Report>) -> Option<Action> {
-        if !self.hands_off {
+        if !self.is_in_maintenance {
             let stop = self.redefine(definition, now, reports).or_else(|| self.stop_for_update(now, reports));
             if stop.is_some() || self.update.has_failed() {
                 return stop;
             }
         }
-        let limit = if self.hands_off { None } else { self.update.limit() };
+        let limit = if self.is_in_maintenance { None } else { self.update.limit() };
         self.update_manual_control();
         if let Some(slot) = self.slots.iter_mut().find(|s| s.opening == Some(Opening::Due)) {
             slot.opening = Some(Opening::InProgress { until: now + slot.open_timeout() });
             let resource = slot.resource.clone();
             return Some(Action::Open { resource, token: self.token, session: self.session });
         }
-        if self.hands_off && !self.slots.iter().all(Slot::is_up) {
+        if self.is_in_maintenance && !self.slots.iter().all(Slot::is_up) {
             return None;
         }
         if let Some(stop) = self.stop_advertising().or_else(|| self.stop_unhealthy()) {

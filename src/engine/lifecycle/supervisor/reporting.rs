@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Report, Supervisor};
 use crate::engine::VoterTime;
-use crate::engine::state::{ResourceReport, ResourceState};
+use crate::engine::model::state::{ResourceReport, ResourceState};
 
 /// Within this time, a lapse is normally followed by a new start or by the end of the session, which both have a report.
 const REPORT_AFTER: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::engine::VoterTime;
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 
 /// The minimum uptime of a stable run. To reset the backoff, a run must also last as long as the previous pause.
 pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(1);

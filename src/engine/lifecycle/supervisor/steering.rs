@@ -1,7 +1,7 @@
 //! Keeps health ports and announced routes closed while the service is down.
 
 use super::{Action, Slot, Supervisor, Work};
-use crate::engine::state::Phase;
+use crate::engine::model::state::Phase;
 
 impl Supervisor {
     /// Whether a resource is down. None while started or adopted resources have yet to prove healthy.

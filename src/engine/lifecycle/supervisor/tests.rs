@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::restarts::STABLE_UPTIME;
 use super::{Action, Duty, Ended, Input, Settled, Supervisor};
-use crate::engine::command::ReleaseOutcome;
-use crate::engine::state::{Phase, ResourceState};
+use crate::engine::model::command::ReleaseOutcome;
+use crate::engine::model::state::{Phase, ResourceState};
 use crate::engine::{SessionId, Token, VoterTime};
 use crate::package::{
     Constraints, FilesystemResource, IpResource, Kind, Millis, On, Package, PackageName, ProgramResource, Resource,
@@ -48,13 +48,13 @@ fn package(restarts: u32) -> Arc<Package> {
         name: PackageName::new("p").unwrap(),
         description: String::new(),
         nodes: vec![],
-        wishes: Constraints::default(),
+        constraints: Constraints::default(),
         resources: vec![resource("ip", Kind::Ip(ip)), resource("web", Kind::Program(program))],
     })
 }
 
 fn own(definition: &Arc<Package>) -> Duty {
-    Duty::Own { token: TOKEN, session: SESSION, definition: definition.clone(), hands_off: false }
+    Duty::Own { token: TOKEN, session: SESSION, definition: definition.clone(), is_in_maintenance: false }
 }
 
 fn yielding(definition: &Arc<Package>) -> Duty {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::engine::VoterTime;
-use crate::engine::event::{ResourceStep, StepEnd};
-use crate::engine::state::ResourceState;
+use crate::engine::model::state::ResourceState;
+use crate::engine::reporting::event::{ResourceStep, StepEnd};
 use crate::package::{Millis, ResourceName};
 
 /// A completed state transition of a resource, timed on this node's clock.

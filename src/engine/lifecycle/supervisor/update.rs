@@ -21,9 +21,9 @@
 use std::time::Duration;
 
 use super::{Action, Report, Slot, Supervisor, Work};
-use crate::engine::marker::Marker;
-use crate::engine::rollout::{Stage, Wait};
-use crate::engine::state::{Phase, ResourceState};
+use crate::engine::lifecycle::rollout::{Stage, Wait};
+use crate::engine::model::state::{Phase, ResourceState};
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{LogIndex, VoterTime};
 use crate::package::text::{same_resources, unchanged_prefix};
 use crate::package::{Package, Resource};
@@ -262,7 +262,7 @@ impl Work {
 
     /// Ends the start stage once all resources have stayed up and passed their changed checks.
     pub(super) fn verify_update(&mut self, now: VoterTime, reports: &mut Vec<Report>) {
-        if !self.update.is_starting() || self.update.phase.is_done() || self.hands_off {
+        if !self.update.is_starting() || self.update.phase.is_done() || self.is_in_maintenance {
             return;
         }
         if !self.slots.iter().all(|slot| self.is_settled(slot) && slot.health.is_verified()) {

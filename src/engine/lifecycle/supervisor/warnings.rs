@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use super::{Finding, ResourceState, Slot, Supervisor};
+use super::{CheckResult, ResourceState, Slot, Supervisor};
 use crate::engine::VoterTime;
-use crate::engine::check_warning::{CheckProblem, CheckWarning};
 use crate::engine::replication::FailedChecks;
+use crate::engine::reporting::check_warning::{CheckProblem, CheckWarning};
 use crate::package::Check;
 
 /// A check is intermittent from this run of failures on.
@@ -93,15 +93,15 @@ impl RecentChecks {
     }
 
     /// Called for every check that has ended.
-    pub(super) fn end(&mut self, finding: &Finding, now: VoterTime) {
+    pub(super) fn end(&mut self, finding: &CheckResult, now: VoterTime) {
         self.began_at = None;
-        if let Finding::Unknown { why } = finding {
+        if let CheckResult::Unknown { why } = finding {
             self.inconclusive.get_or_insert_with(|| why.clone());
             return;
         }
         self.result_at = Some(now);
         self.inconclusive = None;
-        if *finding == Finding::Well {
+        if *finding == CheckResult::Healthy {
             self.failures.is_failing = false;
         }
     }

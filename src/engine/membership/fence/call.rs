@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::engine::NodeId;
-use crate::engine::output::quoted;
+use crate::engine::reporting::output::quoted;
 
 /// The exit code of `status` when the machine is on.
 pub const CODE_ON: i32 = 0;
@@ -48,10 +48,10 @@ pub enum FenceAsk {
     HasPower { node: NodeId },
 }
 
-/// The result of running a fence agent.
+/// The result of running a program, such as a fence agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FenceSaid {
+pub enum CommandOutcome {
     /// The agent is not installed on that node.
     Absent,
     /// The agent exited.
@@ -64,18 +64,22 @@ pub enum FenceSaid {
     Failed { why: String },
 }
 
-impl FenceSaid {
+impl CommandOutcome {
     /// Checks that the agent exited with code `wanted`.
     ///
     /// # Errors
     /// A message that describes the actual result.
     pub fn expect(&self, action: &str, wanted: i32) -> Result<(), String> {
         match self {
-            FenceSaid::Ran { code, .. } if *code == wanted => Ok(()),
-            FenceSaid::Ran { code, output } if output.is_empty() => Err(format!("'{action}' exited with code {code}")),
-            FenceSaid::Ran { code, output } => Err(format!("'{action}' exited with code {code}: {}", quoted(output))),
-            FenceSaid::Absent => Err("the fence agent is not installed".to_owned()),
-            FenceSaid::Failed { why } => Err(format!("'{action}' failed: {why}")),
+            CommandOutcome::Ran { code, .. } if *code == wanted => Ok(()),
+            CommandOutcome::Ran { code, output } if output.is_empty() => {
+                Err(format!("'{action}' exited with code {code}"))
+            }
+            CommandOutcome::Ran { code, output } => {
+                Err(format!("'{action}' exited with code {code}: {}", quoted(output)))
+            }
+            CommandOutcome::Absent => Err("the fence agent is not installed".to_owned()),
+            CommandOutcome::Failed { why } => Err(format!("'{action}' failed: {why}")),
         }
     }
 }

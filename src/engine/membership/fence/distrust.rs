@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::LeveledDevice;
-use super::call::{CODE_OFF, CODE_ON, FenceSaid};
+use super::call::{CODE_OFF, CODE_ON, CommandOutcome};
 use crate::engine::{NodeId, State};
 
 /// The levels that gave a definite answer while their node was running.
@@ -22,13 +22,13 @@ pub struct PowerTest {
 
 impl PowerTest {
     /// `results` are those of the action `status`, in the order of `devices`.
-    pub(crate) fn new(devices: &[LeveledDevice], results: &[FenceSaid]) -> Self {
+    pub(crate) fn new(devices: &[LeveledDevice], results: &[CommandOutcome]) -> Self {
         let mut test = Self { off: BTreeSet::new(), on: devices.iter().map(|device| device.level).collect() };
         for (device, result) in devices.iter().zip(results) {
-            if !matches!(result, FenceSaid::Ran { code: CODE_ON, .. }) {
+            if !matches!(result, CommandOutcome::Ran { code: CODE_ON, .. }) {
                 test.on.remove(&device.level);
             }
-            if matches!(result, FenceSaid::Ran { code: CODE_OFF, .. }) {
+            if matches!(result, CommandOutcome::Ran { code: CODE_OFF, .. }) {
                 test.off.insert(device.level);
             }
         }

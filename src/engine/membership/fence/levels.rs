@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::FenceDevice;
-use super::call::{CODE_OFF, CODE_ON, FenceSaid, FenceVerb};
+use super::call::{CODE_OFF, CODE_ON, CommandOutcome, FenceVerb};
 use super::metadata::{leaves_node_running, not_a_power_switch};
 use super::secret::is_secret;
 use crate::engine::{NodeId, State};
@@ -57,6 +57,21 @@ impl LeveledDevice {
 }
 
 impl State {
+    pub(crate) fn has_fence_device(&self, node: NodeId) -> bool {
+        self.fence_devices.contains_key(&node)
+    }
+
+    /// The device on level 1, whose delay and action apply to the node.
+    pub(crate) fn first_fence_device(&self, node: NodeId) -> Option<&FenceDevice> {
+        self.fence_devices.get(&node)
+    }
+
+    /// The devices of all nodes, on all levels.
+    pub(crate) fn all_fence_devices(&self) -> impl Iterator<Item = &FenceDevice> {
+        let added = self.added_fence_devices.values().flatten().map(|added| &added.device);
+        self.fence_devices.values().chain(added)
+    }
+
     /// All fence devices of a node, by level.
     pub(crate) fn fence_topology(&self, node: NodeId) -> Vec<LeveledDevice> {
         let first = self.fence_devices.get(&node).map(|device| LeveledDevice { level: 1, device: device.clone() });
@@ -85,31 +100,31 @@ pub(crate) fn attempt_limit(devices: &[LeveledDevice]) -> Millis {
 
 /// One result for a node from those of its devices, which are in the same order. Failures take precedence, unless a
 /// whole level is off: a management controller does not answer while its outlets are off.
-pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: Vec<FenceSaid>) -> FenceSaid {
-    let is_off = |result: &FenceSaid| verb == FenceVerb::Status && result.expect(verb.word(), CODE_OFF).is_ok();
-    if results.len() <= 1 || results.iter().all(|result| *result == FenceSaid::Absent) {
-        return results.pop().unwrap_or(FenceSaid::Absent);
+pub(crate) fn combine(devices: &[LeveledDevice], verb: FenceVerb, mut results: Vec<CommandOutcome>) -> CommandOutcome {
+    let is_off = |result: &CommandOutcome| verb == FenceVerb::Status && result.expect(verb.word(), CODE_OFF).is_ok();
+    if results.len() <= 1 || results.iter().all(|result| *result == CommandOutcome::Absent) {
+        return results.pop().unwrap_or(CommandOutcome::Absent);
     }
-    let failure = |(number, result): (usize, &FenceSaid)| {
+    let failure = |(number, result): (usize, &CommandOutcome)| {
         Some(format!("device {number}: {}", result.expect(verb.word(), CODE_ON).err()?))
     };
     let failures: Vec<String> = (1..).zip(&results).filter(|(_, result)| !is_off(result)).filter_map(failure).collect();
     let all_off = |level: u8| devices.iter().zip(&results).all(|(one, result)| one.level != level || is_off(result));
     if devices.iter().any(|one| all_off(one.level)) {
-        return FenceSaid::Ran { code: CODE_OFF, output: failures.join("; ") };
+        return CommandOutcome::Ran { code: CODE_OFF, output: failures.join("; ") };
     }
     if !failures.is_empty() {
-        return FenceSaid::Failed { why: failures.join("; ") };
+        return CommandOutcome::Failed { why: failures.join("; ") };
     }
     // An outlet that is off while the node has power may be the wrong plug.
     let off =
         (1..).zip(&results).filter(|(_, result)| is_off(result)).map(|(number, _)| format!("device {number} is off"));
-    FenceSaid::Ran { code: CODE_ON, output: off.collect::<Vec<_>>().join(", ") }
+    CommandOutcome::Ran { code: CODE_ON, output: off.collect::<Vec<_>>().join(", ") }
 }
 
 /// Whether a device reports that the node is on, and no level that is trusted contradicts it.
-pub(crate) fn reports_power(devices: &[LeveledDevice], results: &[FenceSaid], distrusted: &BTreeSet<u8>) -> bool {
-    let says = |result: &FenceSaid, code| result.expect(FenceVerb::Status.word(), code).is_ok();
+pub(crate) fn reports_power(devices: &[LeveledDevice], results: &[CommandOutcome], distrusted: &BTreeSet<u8>) -> bool {
+    let says = |result: &CommandOutcome, code| result.expect(FenceVerb::Status.word(), code).is_ok();
     let is_off =
         |level: u8| devices.iter().zip(results).all(|(one, result)| one.level != level || says(result, CODE_OFF));
     results.iter().any(|result| says(result, CODE_ON))
@@ -121,7 +136,7 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::engine::fence::FenceAction;
+    use crate::engine::membership::fence::FenceAction;
 
     fn devices(levels: &[u8]) -> Vec<LeveledDevice> {
         let action = FenceAction::Off;
@@ -133,18 +148,21 @@ mod tests {
 
     #[test]
     fn a_node_is_off_only_if_all_devices_of_a_level_are() {
-        let ran = |code| FenceSaid::Ran { code, output: String::new() };
+        let ran = |code| CommandOutcome::Ran { code, output: String::new() };
         let status = |codes: [i32; 3]| combine(&devices(&[1, 2, 2]), FenceVerb::Status, codes.map(ran).to_vec());
         assert_eq!([[0, 0, 0], [0, 2, 2], [2, 0, 0]].map(status), [0, 2, 2].map(ran));
-        assert_eq!(status([0, 2, 0]), FenceSaid::Ran { code: 0, output: "device 2 is off".to_owned() });
-        assert_matches!(status([1, 2, 2]), FenceSaid::Ran { code: CODE_OFF, .. });
-        assert_eq!(status([0, 2, 1]), FenceSaid::Failed { why: "device 3: 'status' exited with code 1".to_owned() });
+        assert_eq!(status([0, 2, 0]), CommandOutcome::Ran { code: 0, output: "device 2 is off".to_owned() });
+        assert_matches!(status([1, 2, 2]), CommandOutcome::Ran { code: CODE_OFF, .. });
+        assert_eq!(
+            status([0, 2, 1]),
+            CommandOutcome::Failed { why: "device 3: 'status' exited with code 1".to_owned() }
+        );
     }
 
     #[test]
     fn a_failing_device_does_not_hide_one_that_reports_power() {
         let has_power = |codes: [i32; 3], distrusted: &[u8]| {
-            let results = codes.map(|code| FenceSaid::Ran { code, output: String::new() });
+            let results = codes.map(|code| CommandOutcome::Ran { code, output: String::new() });
             reports_power(&devices(&[1, 2, 2]), &results, &distrusted.iter().copied().collect())
         };
         assert!(has_power([0, 1, 1], &[]) && has_power([1, 0, 2], &[]) && has_power([2, 0, 0], &[1]));

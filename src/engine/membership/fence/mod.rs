@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use self::distrust::PowerTest;
 pub use self::levels::LeveledDevice;
 use self::secret::{secrets_of, shown, strike};
-use crate::engine::backoff::Backoff;
+use crate::engine::base::backoff::Backoff;
 use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
@@ -219,7 +219,7 @@ impl State {
             let was = self.was_unenforced.get(package) == Some(&entry.last_token);
             was || entry.definition.unenforced().is_some() || self.is_uncontained(package, node)
         });
-        unenforced && self.fence_devices.contains_key(&node) && !self.was_fenced_after(node, session)
+        unenforced && self.has_fence_device(node) && !self.was_fenced_after(node, session)
     }
 
     /// Whether the node was fenced or confirmed off after this session began.
@@ -237,7 +237,7 @@ impl State {
     pub(crate) fn being_fenced(&self) -> Option<NodeId> {
         let is_active = |fencing: &Fencing| fencing.under_way || fencing.ordered.is_some() || fencing.failures == 0;
         let mut nodes = self.to_be_fenced().into_iter();
-        nodes.find(|node| self.fence_devices.contains_key(node) && self.fencing.get(node).is_none_or(is_active))
+        nodes.find(|node| self.has_fence_device(*node) && self.fencing.get(node).is_none_or(is_active))
     }
 
     /// The packages that wait until a node is fenced.
@@ -247,7 +247,7 @@ impl State {
 
     /// The action with which the node would be fenced now.
     pub fn fence_action(&self, node: NodeId) -> Option<FenceAction> {
-        let device = self.fence_devices.get(&node)?;
+        let device = self.first_fence_device(node)?;
         Some(self.fencing.get(&node).and_then(|fencing| fencing.ordered).unwrap_or(device.action))
     }
 
@@ -259,13 +259,13 @@ impl State {
         if let Some(limit) = self.wait_limit(awaiting) {
             return Some(format!("waiting up to {limit} for {node} to stop the service; {confirm}"));
         }
-        if self.supports(Feature::ConfirmedTakeovers) && !self.fence_devices.contains_key(&awaiting.node) {
+        if self.supports(Feature::ConfirmedTakeovers) && !self.has_fence_device(awaiting.node) {
             return Some(format!(
                 "waiting until {node} confirms its stop, because it has no fence device; bring it back or, {confirm}"
             ));
         }
         let progress = match self.fencing.get(&awaiting.node) {
-            _ if !self.fence_devices.contains_key(&awaiting.node) => "its fence device was deleted".to_owned(),
+            _ if !self.has_fence_device(awaiting.node) => "its fence device was deleted".to_owned(),
             Some(fencing) if fencing.under_way => "in progress".to_owned(),
             Some(Fencing { by_order: true, failure: Some(why), .. }) => {
                 format!("manual fencing failed: {why}; automatic attempts continue")

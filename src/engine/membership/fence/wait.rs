@@ -1,8 +1,8 @@
 //! What the next owner waits for when a lease has expired that does not stop all of a package's resources.
 
 use super::Awaiting;
-use crate::engine::containment::HazardClass;
-use crate::engine::state::PackageEntry;
+use crate::engine::lifecycle::containment::HazardClass;
+use crate::engine::model::state::PackageEntry;
 use crate::engine::{Feature, NodeId, SessionId, State};
 use crate::package::kind::{Guarantee, Hold};
 use crate::package::{Millis, On, PackageName, Resource};
@@ -41,12 +41,12 @@ impl State {
 
     /// The limit of a wait for a stop. A fence device that was added meanwhile lifts it.
     pub(crate) fn wait_limit(&self, awaiting: &Awaiting) -> Option<Millis> {
-        if self.fence_devices.contains_key(&awaiting.node) { None } else { awaiting.limit }
+        if self.has_fence_device(awaiting.node) { None } else { awaiting.limit }
     }
 
     /// Writable storage that only the old owner's stop protects. During an update, the owner may run the previous definition.
     pub(crate) fn unprotected_storage<'s>(&'s self, entry: &'s PackageEntry) -> Option<&'s Resource> {
-        let progress = self.rollouts.get(&entry.definition.name).and_then(|rollout| rollout.progress.as_ref());
+        let progress = self.rollouts.get(entry.name()).and_then(|rollout| rollout.progress.as_ref());
         let mut definitions = std::iter::once(&entry.definition).chain(progress.map(|progress| &progress.from));
         definitions.find_map(|package| package.on(On::Owner).find(|resource| package.needs_confirmed_stop(resource)))
     }

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::engine::apply::tests::{Log, alone, p1};
-use crate::engine::command::Command;
 use crate::engine::kv::{Change, Key, Txn};
-use crate::engine::{Token, check, view};
+use crate::engine::model::command::Command;
+use crate::engine::reporting::view;
+use crate::engine::{Token, check};
 
 fn put(log: &mut Log) {
     let key = Key::new("a/b").unwrap();
@@ -108,11 +109,11 @@ fn unconfirmed_nodes_stay_unconfirmed_after_a_second_force_standalone() {
 #[test]
 fn former_members_with_a_device_are_powered_off_on_request() {
     let mut log = Log::three();
-    let device = crate::engine::fence::FenceDevice {
+    let device = crate::engine::membership::fence::FenceDevice {
         agent: "/usr/sbin/fence_x".into(),
         options: BTreeMap::new(),
         action: FenceAction::Reboot,
-        timeout: crate::engine::fence::TIMEOUT_DEFAULT,
+        timeout: crate::engine::membership::fence::TIMEOUT_DEFAULT,
         delay: crate::package::Millis(0),
     };
     log.state.fence_devices.insert(log.nodes[2], device);

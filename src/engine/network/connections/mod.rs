@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::list::{Connection, List};
-use crate::engine::state::{PackageEntry, Phase, PhaseReport, ResourceState};
+use crate::engine::model::state::{PackageEntry, Phase, PhaseReport, ResourceState};
 use crate::engine::{NodeId, SessionId, State, Token, VoterTime};
 use crate::package::PackageName;
 
@@ -39,7 +39,7 @@ impl Owned {
         let owner = entry.owner.as_ref().filter(|owner| owner.node == me)?;
         let report = entry.report.as_ref().filter(|report| report.token == owner.token);
         let is_serving = lease == Some(owner.session) && report.is_some_and(is_up);
-        Some(Self { package: entry.definition.name.clone(), token: owner.token, is_serving })
+        Some(Self { package: entry.name().clone(), token: owner.token, is_serving })
     }
 
     /// The tracked addresses of all packages that this node owns.

@@ -1,7 +1,7 @@
 //! Takeovers between trackers, with clients identified by their ports.
 
 use super::*;
-use crate::engine::codec;
+use crate::engine::base::codec;
 
 const ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 100));
 const NONE: [u16; 0] = [];

@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::everywhere::resources_on;
+use crate::engine::lifecycle::everywhere::resources_on;
+use crate::engine::model::state::Desired;
 use crate::engine::replication::{Content, CopyId, Group, SyncState};
-use crate::engine::state::Desired;
 use crate::engine::{Feature, NodeId};
 use crate::package::kind::PostgresqlResource;
 
@@ -68,7 +68,7 @@ impl Group<'_> {
     }
 
     pub(crate) fn standby_adoption(self, node: NodeId) -> Result<Adoption, String> {
-        let package = &self.entry.definition.name;
+        let package = self.entry.name();
         let name = self.state.name_of(node);
         let database = self.database().ok_or("only PostgreSQL copies can be adopted")?.clone();
         if !self.listed().any(|listed| listed == node) {
@@ -101,7 +101,7 @@ impl Group<'_> {
     }
 
     pub(crate) fn moved_adoption(self, node: NodeId) -> Result<Adoption, String> {
-        let package = &self.entry.definition.name;
+        let package = self.entry.name();
         let database = self.database().ok_or("only PostgreSQL copies can be adopted")?.clone();
         let why = match &self.history().graceful_stop {
             _ if !self.state.supports(Feature::CopyAdoption) => {
@@ -135,7 +135,7 @@ impl Group<'_> {
         self.history().graceful_stop.as_ref()?.in_sync.get(&node)?;
         let Content::Data { dataset, id } = self.content(node) else { return None };
         let is_replaced = id.is_none() || id != self.copy(node).id;
-        let package = self.entry.definition.name.as_str();
+        let package = self.entry.name().as_str();
         let name = self.state.name_of(node);
         (is_replaced && self.stored.dataset == Some(dataset)).then(|| {
             format!(

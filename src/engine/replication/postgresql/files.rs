@@ -63,7 +63,7 @@ impl<'s> Group<'s> {
             return Some(FileComparison::Equal);
         }
         let source = self.state.name_of(primary).to_string();
-        differences.command = copy_command(&differences, &source, self.entry.definition.name.as_str());
+        differences.command = copy_command(&differences, &source, self.entry.name().as_str());
         Some(FileComparison::Different(differences))
     }
 

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::placement::{no_link, no_ping};
+use crate::engine::model::state::Eligibility;
 use crate::engine::replication::{Change, CopyId, Group, Positions, Role, SyncState, Warning};
-use crate::engine::state::Eligibility;
+use crate::engine::scheduling::placement::{no_link, no_ping};
 use crate::engine::{Feature, LogIndex, NodeId, VoterTime};
 
 /// A replica must acknowledge the primary's offset within this time. It is measured against one offset after the other, so a

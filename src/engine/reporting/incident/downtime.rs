@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::quorum::OwnerLoss;
 use crate::engine::WallMillis;
-use crate::engine::event::{ResourceStep, StepEnd};
+use crate::engine::reporting::event::{ResourceStep, StepEnd};
 use crate::package::{Millis, ResourceName};
 
 #[derive(Clone, Debug, Default)]

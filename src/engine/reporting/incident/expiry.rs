@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::SESSION_ENDS_WITHIN_MS;
-use crate::engine::event::{Event, EventKind, Timeline};
+use crate::engine::reporting::event::{Event, EventKind, Timeline};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::NodeName;
 

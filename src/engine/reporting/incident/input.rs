@@ -1,7 +1,7 @@
 //! What an event of a package means to its tracker.
 
-use crate::engine::event::{Detail, Event, EventKind, Writes};
-use crate::engine::reason::Reason;
+use crate::engine::reporting::event::{Detail, Event, EventKind, Writes};
+use crate::engine::reporting::reason::Reason;
 use crate::package::NodeName;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

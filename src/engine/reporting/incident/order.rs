@@ -1,8 +1,8 @@
 //! Returns incidents in the order of their start while events are still being read, so that a query does not hold its answer.
 
 use super::{Incident, Incidents, PackageTracker};
-use crate::engine::command::PACKAGES_MAX;
-use crate::engine::event::Event;
+use crate::engine::model::command::PACKAGES_MAX;
+use crate::engine::reporting::event::Event;
 
 /// The latest incidents are held back, because the report of a loss of quorum can follow one for each package.
 const HELD_BACK: usize = PACKAGES_MAX;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use itertools::Itertools;
 
 use super::{IncidentPhase, PhaseKind, SESSION_ENDS_WITHIN_MS};
-use crate::engine::event::{Detail, Event, EventKind};
-use crate::engine::incident::Incident;
+use crate::engine::reporting::event::{Detail, Event, EventKind};
+use crate::engine::reporting::incident::Incident;
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName};
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::quorum::OwnerLoss;
-use crate::engine::event::{Event, TEXT_MAX_BYTES, Writes};
+use crate::engine::reporting::event::{Event, TEXT_MAX_BYTES, Writes};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 

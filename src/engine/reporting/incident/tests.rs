@@ -3,10 +3,10 @@
 use super::*;
 use crate::engine::LogIndex;
 use crate::engine::WallMillis;
-use crate::engine::event::{Detail, ResourceStep, StepEnd, Timeline, Writes};
-use crate::engine::event::{Gap, QuorumLoss};
-use crate::engine::marker::Marker;
-use crate::engine::reason::Reason;
+use crate::engine::reporting::event::{Detail, ResourceStep, StepEnd, Timeline, Writes};
+use crate::engine::reporting::event::{Gap, QuorumLoss};
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::reason::Reason;
 use crate::package::{Millis, NodeName, ResourceName};
 
 /// Parses `time kind node: steps`, where each step is `name end ago took`.

@@ -8,7 +8,7 @@ use super::expiry::Expiries;
 use super::input::{Input, OwnerReport, previous_owner};
 use super::quorum::OwnerLoss;
 use super::record::{Incident, IncidentKind, IncidentOutcome, IncidentPhase, PhaseKind, REQUESTED, UPDATE};
-use crate::engine::event::{Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline, Writes};
+use crate::engine::reporting::event::{Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline, Writes};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 

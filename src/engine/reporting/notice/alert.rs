@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::all_clear::OpenProblems;
 use super::{Choice, Notice, Severity, notice_for_entry};
 use crate::engine::LogIndex;
-use crate::engine::event::{Event, EventKind};
+use crate::engine::reporting::event::{Event, EventKind};
 use crate::engine::reporting::event_kind::Subject;
 use crate::package::PackageName;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::Severity;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::marker::Marker;
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::reporting::marker::Marker;
 use crate::package::PackageName;
 
 /// The problems that a target has received, and that are not resolved, by their package.

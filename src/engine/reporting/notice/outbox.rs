@@ -6,7 +6,7 @@ use super::alert::{Tracker, last_of_each};
 use super::all_clear::OpenProblems;
 use super::{Alert, Choice, Notice, SINGLE_MAX, Severity, notice_for_entry, summary};
 use crate::engine::LogIndex;
-use crate::engine::event::{Event, EventKind};
+use crate::engine::reporting::event::{Event, EventKind};
 use crate::package::{NodeName, PackageName};
 
 /// Reached only on a node whose target the leader does not have. The oldest are then dropped.

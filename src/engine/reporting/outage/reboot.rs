@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::retry::is_over;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Feature, NodeId, State, WallMillis};
 use crate::package::Millis;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::event::{EventKind, StepEnd};
-use crate::engine::recent::RecentEvents;
-use crate::engine::state::Ownership;
+use crate::engine::model::state::Ownership;
+use crate::engine::reporting::event::{EventKind, StepEnd};
+use crate::engine::reporting::recent::RecentEvents;
 use crate::engine::{LogIndex, SessionId, State};
 use crate::package::{NodeName, PackageName};
 

@@ -23,7 +23,7 @@ mod tests;
 use std::time::Duration;
 
 use crate::engine::LogIndex;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::view::PackageView;
 
 /// How long [`Outcome::Unserved`] may last, while a service settles or the leader finds a better node.
 pub(crate) const UNSERVED_GRACE: Duration = Duration::from_secs(5);

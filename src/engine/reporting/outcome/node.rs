@@ -5,9 +5,9 @@ use itertools::Itertools;
 use super::switchover::failure_on;
 use super::{Outcome, is_owned_since, owner_name};
 use crate::engine::LogIndex;
-use crate::engine::event::Event;
-use crate::engine::maintenance::Scope;
-use crate::engine::view::PackageView;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::maintenance::Scope;
 use crate::package::{NodeName, PackageName};
 
 /// Why a package is on a node that was drained after the entry `since`. `refusal` is why it cannot be moved now.

@@ -9,14 +9,14 @@ use super::node::{maintenance_ended, not_empty, still_covered, undrained, why_le
 use super::rollout::RolloutStatus;
 use super::side_effects::SideEffects;
 use super::{Outcome, is_owned_since, progress, start, stop, switchover};
-use crate::engine::command::StopScope;
-use crate::engine::event::Event;
-use crate::engine::forecast::pending;
-use crate::engine::maintenance::Scope;
-use crate::engine::placement::Barred;
-use crate::engine::placement::move_target::{self, Request};
-use crate::engine::planner::Observations;
-use crate::engine::view::PackageView;
+use crate::engine::model::command::StopScope;
+use crate::engine::reporting::event::Event;
+use crate::engine::reporting::view::PackageView;
+use crate::engine::scheduling::forecast::pending;
+use crate::engine::scheduling::maintenance::Scope;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::placement::move_target::{self, Request};
+use crate::engine::scheduling::planner::Observations;
 use crate::engine::{LogIndex, Rejected, State};
 use crate::package::{NodeName, PackageName};
 
@@ -93,7 +93,7 @@ pub(crate) struct Verdict {
 pub(crate) struct Facts<'f> {
     pub state: &'f State,
     pub seen: &'f Observations,
-    pub barred: &'f Barred,
+    pub barred: &'f ExcludedNodes,
     /// A package as `GET /v1/packages/P` shows it.
     pub view: &'f dyn Fn(&PackageName) -> Option<PackageView>,
     /// The grace period of packages that serve no clients is over.
@@ -178,7 +178,7 @@ impl Operation {
 }
 
 /// Why a package cannot be moved to any node.
-pub(crate) fn move_refusal(state: &State, barred: &Barred, package: &PackageName) -> Option<String> {
+pub(crate) fn move_refusal(state: &State, barred: &ExcludedNodes, package: &PackageName) -> Option<String> {
     if let Some(maintenance) = state.maintenance.of(package) {
         return Some(Rejected::Maintenance { package: package.clone(), by: maintenance.by.clone() }.to_string());
     }
@@ -268,8 +268,7 @@ impl Tally<'_> {
         let Some(id) = state.node_named(node) else {
             return self.outcomes.push(Outcome::Failed(format!("{node} is not a member of the cluster")));
         };
-        let owned =
-            state.packages.iter().filter(|(_, entry)| entry.owner.as_ref().is_some_and(|owner| owner.node == id));
+        let owned = state.packages.iter().filter(|(_, entry)| entry.is_owned_by(id));
         let views: Vec<PackageView> = owned.filter_map(|(name, _)| view(name)).collect();
         let mut left = Vec::new();
         for view in &views {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
-use crate::engine::maintenance::Directive;
-use crate::engine::rollout::{Progress, Target};
-use crate::engine::state::PackageEntry;
+use crate::engine::lifecycle::rollout::{Progress, Target};
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::maintenance::Directive;
 use crate::engine::{Feature, LogIndex, State};
 use crate::package::PackageName;
 

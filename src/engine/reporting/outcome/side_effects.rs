@@ -6,8 +6,8 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::engine::LogIndex;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::marker::{Marker, forced_stop};
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::reporting::marker::{Marker, forced_stop};
 use crate::package::{NodeName, PackageName};
 
 /// A resource that did not stop gracefully.

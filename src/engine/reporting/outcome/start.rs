@@ -1,8 +1,8 @@
 //! The outcome of `run`.
 
 use super::Outcome;
-use crate::engine::state::Desired;
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::view::{PackageView, StateWord};
 
 /// Like [`running`], but also fails once the package has failed on every node since `run`, even if a retry delay has
 /// already ended.
@@ -30,7 +30,7 @@ pub(crate) fn running(view: &PackageView) -> Outcome {
     let token = view.token.map_or_default(|t| t.to_string());
     match view.state {
         // An every-node resource can be unhealthy on all nodes.
-        StateWord::Running if view.unreached => Outcome::Unserved(format!(
+        StateWord::Running if view.cannot_serve => Outcome::Unserved(format!(
             "package '{}' runs on {owner} (token {token}), but {}; see `pkgctl status {}`",
             view.name, view.reason, view.name
         )),

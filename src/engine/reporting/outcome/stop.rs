@@ -3,9 +3,9 @@
 use super::start::running;
 use super::{Outcome, is_owned_since, owner_name};
 use crate::engine::LogIndex;
-use crate::engine::command::StopScope;
-use crate::engine::state::Desired;
-use crate::engine::view::{NodeView, PackageView, StateWord};
+use crate::engine::model::command::StopScope;
+use crate::engine::model::state::Desired;
+use crate::engine::reporting::view::{NodeView, PackageView, StateWord};
 use crate::package::NodeName;
 
 /// `node`: the node that the entry `index` has disabled. `stays_down`: the planner has predicted that no node takes over.
@@ -64,7 +64,7 @@ fn elsewhere(view: &PackageView, node: &NodeName, stopped: LogIndex) -> Outcome 
     let stays_out = format!("{node} is disabled for this package until `pkgctl run {name}`");
     match view.owner.as_ref() == Some(node) {
         true => Outcome::Failed(format!("package '{name}' runs on {node}: it was started again by a later request")),
-        false if is_owned_since(view, stopped) && view.unreached => running(view),
+        false if is_owned_since(view, stopped) && view.cannot_serve => running(view),
         false if is_owned_since(view, stopped) => {
             Outcome::Succeeded(format!("package '{name}' stopped on {node} and respawned on {owner}; {stays_out}"))
         }

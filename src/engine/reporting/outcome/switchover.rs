@@ -3,8 +3,8 @@
 use super::start::running;
 use super::{Outcome, is_owned_since, owner_name};
 use crate::engine::LogIndex;
-use crate::engine::event::{Event, EventKind};
-use crate::engine::view::{PackageView, StateWord};
+use crate::engine::reporting::event::{Event, EventKind};
+use crate::engine::reporting::view::{PackageView, StateWord};
 use crate::package::NodeName;
 
 /// Consecutive failures on one node after which a package is no longer waited for.
@@ -18,7 +18,7 @@ pub(crate) fn moved(view: &PackageView, from: &NodeName, to: &NodeName, index: L
         StateWord::Running if !is_owned_since(view, index) => {
             Outcome::Failed(format!("package '{name}' stays on {from}: the move was cancelled by a later change"))
         }
-        StateWord::Running if view.owner.as_ref() == Some(to) && view.unreached => running(view),
+        StateWord::Running if view.owner.as_ref() == Some(to) && view.cannot_serve => running(view),
         StateWord::Running if view.owner.as_ref() == Some(to) => {
             Outcome::Succeeded(format!("package '{name}' moved from {from} to {to}"))
         }
@@ -55,7 +55,7 @@ pub(crate) fn failure_on(view: &PackageView, events: &[Event], node: &NodeName, 
 pub(crate) fn restarted(view: &PackageView, since: LogIndex) -> Outcome {
     let headline = format!("package '{}' is {}", view.name, view.headline());
     match view.state {
-        StateWord::Running if is_owned_since(view, since) && view.unreached => running(view),
+        StateWord::Running if is_owned_since(view, since) && view.cannot_serve => running(view),
         StateWord::Running if is_owned_since(view, since) => {
             Outcome::Succeeded(format!("package '{}' runs on {}", view.name, owner_name(view)))
         }

@@ -4,15 +4,15 @@ use serde_json::{Value, json};
 
 use super::Outcome;
 use super::operation::{Facts, Operation};
-use crate::engine::command::{Entry, ReleaseOutcome, StopScope};
-use crate::engine::ledger::Ledger;
-use crate::engine::maintenance::Scope;
-use crate::engine::placement::Barred;
-use crate::engine::placement::move_target::{Request, choose};
-use crate::engine::planner::Observations;
+use crate::engine::model::command::{Entry, ReleaseOutcome, StopScope};
+use crate::engine::model::state::Phase;
+use crate::engine::reporting::ledger::Ledger;
+use crate::engine::reporting::view::explained_view;
 use crate::engine::scheduling::fixtures::{cluster, package};
-use crate::engine::state::Phase;
-use crate::engine::view::explained_view;
+use crate::engine::scheduling::maintenance::Scope;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::placement::move_target::{Request, choose};
+use crate::engine::scheduling::planner::Observations;
 use crate::engine::{Command, Level, LogIndex, Reply, SessionId, State, WallMillis, apply};
 use crate::package::{Constraints, Millis, PackageName};
 
@@ -63,8 +63,13 @@ fn outcome(state: &State, operation: &Value) -> Outcome {
     let state = &State { events: Ledger::default(), ..state.clone() };
     let operation: Operation = serde_json::from_slice(operation.to_string().as_bytes()).unwrap();
     let view = |name: &PackageName| explained_view(state, name, &[]);
-    let facts =
-        Facts { state, seen: &Observations::default(), barred: &Barred::default(), view: &view, is_overdue: false };
+    let facts = Facts {
+        state,
+        seen: &Observations::default(),
+        barred: &ExcludedNodes::default(),
+        view: &view,
+        is_overdue: false,
+    };
     operation.verdict(&facts).outcome
 }
 
@@ -77,7 +82,7 @@ fn assert_ended(outcome: &Outcome, word: &str, reason: &str) {
 fn a_move_succeeds_on_its_target_and_is_rolled_back_on_its_origin() {
     let mut state = running();
     let request = Request { package: &p1(), to: None, by: "root", force: false };
-    let choice = choose(&state, &Barred::default(), &request).unwrap();
+    let choice = choose(&state, &ExcludedNodes::default(), &request).unwrap();
     let index = submit(&mut state, choice.command);
     let moving = json!({"operation": "move", "package": "p1", "from": "n1", "to": "n2", "index": index});
     assert_eq!(outcome(&state, &moving), Outcome::InProgress);

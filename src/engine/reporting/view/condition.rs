@@ -5,10 +5,11 @@ use itertools::Itertools;
 use super::StateWord;
 use super::nodes::not_permitted;
 use super::problems::{unserved, with_pending_kill};
-use crate::engine::reason::Reason;
+use crate::engine::model::state::{Desired, Eligibility, Ownership, PackageEntry, Phase, PhaseReport, ResourceState};
 use crate::engine::replication::Group;
-use crate::engine::state::{Desired, Eligibility, Ownership, PackageEntry, Phase, PhaseReport, ResourceState};
-use crate::engine::{Feature, State, Token, WallMillis, dependencies};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies;
+use crate::engine::{Feature, State, Token, WallMillis};
 
 /// A package's state, and since when and why it is in it.
 pub(super) struct Condition {
@@ -148,7 +149,7 @@ fn with_dependent(state: &State, entry: &PackageEntry, why: &str) -> String {
 }
 
 fn maintenance_note(state: &State, entry: &PackageEntry) -> Option<String> {
-    let directive = state.maintenance.of(&entry.definition.name)?;
+    let directive = state.maintenance.of(entry.name())?;
     Some(format!("in maintenance by {}: nothing is started, stopped or moved", directive.by))
 }
 
@@ -164,10 +165,10 @@ fn waiting_for_an_owner(state: &State, entry: &PackageEntry) -> Condition {
     {
         return Condition { word: StateWord::Awaiting, since: since.max(Some(standalone.since)), reason };
     }
-    if let Some(reason) = state.fence_wait(&entry.definition.name) {
+    if let Some(reason) = state.fence_wait(entry.name()) {
         return Condition { word: StateWord::FailingOver, since, reason };
     }
-    if let Some(reason) = maintenance_note(state, entry).or_else(|| dependencies::lack(state, entry)) {
+    if let Some(reason) = maintenance_note(state, entry).or_else(|| dependencies::unmet_dependency(state, entry)) {
         let word = if dependencies::is_halted_with(state, entry) { StateWord::Halted } else { StateWord::FailingOver };
         return Condition { word, since, reason };
     }
@@ -190,13 +191,13 @@ fn waiting_for_an_owner(state: &State, entry: &PackageEntry) -> Condition {
 /// A package that should not run and has no owner.
 fn halted(state: &State, entry: &PackageEntry) -> Condition {
     let since = unowned_since(entry);
-    let unconfirmed = state.unconfirmed_stops(&entry.definition.name);
+    let unconfirmed = state.unconfirmed_stops(entry.name());
     if !unconfirmed.is_empty() {
         return Condition { word: StateWord::Held, since, reason: unconfirmed.join("; ") };
     }
     // The former owner may still have the storage mounted.
     if state.supports(Feature::ConfirmedTakeovers)
-        && let Some(reason) = state.fence_wait(&entry.definition.name)
+        && let Some(reason) = state.fence_wait(entry.name())
     {
         return Condition { word: StateWord::Held, since, reason };
     }

@@ -1,10 +1,10 @@
 //! The status of each node in a package's list.
 
 use super::NodeView;
-use crate::engine::everywhere::resources_on;
-use crate::engine::placement::readiness::verdict;
+use crate::engine::lifecycle::everywhere::resources_on;
+use crate::engine::model::state::{Eligibility, PackageEntry, ResourceReport, ResourceState};
 use crate::engine::replication::Group;
-use crate::engine::state::{Eligibility, PackageEntry, ResourceReport, ResourceState};
+use crate::engine::scheduling::placement::readiness::verdict;
 use crate::engine::{NodeId, State, WallMillis};
 use crate::package::NodeName;
 
@@ -35,7 +35,7 @@ pub(super) fn node_view(state: &State, entry: &PackageEntry, name: &NodeName) ->
 fn exclusion(state: &State, entry: &PackageEntry, name: &NodeName) -> Option<String> {
     let Some(id) = state.node_named(name) else { return not_permitted(entry, name) };
     state
-        .unconfirmed_stop(&entry.definition.name, id)
+        .unconfirmed_stop(entry.name(), id)
         .or_else(|| not_permitted(entry, name))
         .or_else(|| Group::of(state, entry)?.obstacle(id))
 }

@@ -1,11 +1,12 @@
 //! Why the owner of a running package may be unable to serve clients.
 
-use crate::engine::everywhere::resources_on;
-use crate::engine::placement::hook_failures::reported_by_owner;
-use crate::engine::placement::unreached;
+use crate::engine::State;
+use crate::engine::lifecycle::everywhere::resources_on;
+use crate::engine::model::state::{Ownership, PackageEntry, Phase, ResourceState};
+use crate::engine::network::steering;
 use crate::engine::replication::Group;
-use crate::engine::state::{Ownership, PackageEntry, Phase, ResourceState};
-use crate::engine::{State, steering};
+use crate::engine::scheduling::placement::cannot_serve;
+use crate::engine::scheduling::placement::hook_failures::reported_by_owner;
 
 /// The first known reason why clients are not served.
 pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
@@ -16,15 +17,15 @@ pub(crate) fn unserved(state: &State, entry: &PackageEntry, owner: &Ownership) -
 /// Whether the owner has not begun the stop that is due, as while it waits for a dependent package, and still serves clients.
 /// The states of the resources do not tell, because the report that begins a stop still has them as up.
 pub(super) fn is_still_serving(state: &State, entry: &PackageEntry, owner: &Ownership) -> bool {
-    entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running)
+    entry.is_running()
         && !state.service_problems.is_unresponsive(owner.session)
         && unserved(state, entry, owner).is_none()
 }
 
 /// Why clients would not be served even if all of the owner's resources were up. Only the first of these causes a move.
 pub(in crate::engine) fn access_problem(state: &State, entry: &PackageEntry, owner: &Ownership) -> Option<String> {
-    let name = &entry.definition.name;
-    if let Some(why) = unreached(state, entry, owner.node) {
+    let name = entry.name();
+    if let Some(why) = cannot_serve(state, entry, owner.node) {
         return Some(why);
     }
     if let Some(why) = Group::of(state, entry).and_then(|group| group.write_refusal(owner.node)) {
@@ -50,7 +51,7 @@ fn resource_problem(state: &State, entry: &PackageEntry, owner: &Ownership) -> O
     let down = report.resources.iter().chain(&every_node).find(|resource| resource.state != ResourceState::Up)?;
     let resource = entry.definition.resources.iter().find(|resource| resource.name == down.name)?;
     Some(match state.failure(entry) {
-        Some(failure) if state.maintenance.of(&entry.definition.name).is_none() => failure.why.clone(),
+        Some(failure) if state.maintenance.of(entry.name()).is_none() => failure.why.clone(),
         Some(_) | None => down.describe(resource),
     })
 }

@@ -7,7 +7,7 @@ use crate::engine::{SessionId, WallMillis};
 
 /// The sessions that must not receive packages, each with the reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Barred {
+pub struct ExcludedNodes {
     known: BTreeMap<SessionId, Obstacle>,
     /// The newest session that was observed. The state may contain newer ones.
     newest: Option<SessionId>,
@@ -15,7 +15,7 @@ pub struct Barred {
     now: Option<WallMillis>,
 }
 
-impl Barred {
+impl ExcludedNodes {
     /// Combines one node's observations, which cover the sessions up to `newest`. Later arguments take precedence.
     pub fn new(
         newest: Option<SessionId>,

@@ -3,8 +3,8 @@
 //! The backoff alone does not achieve that: a start can take longer to fail than another node's backoff lasts.
 
 use crate::engine::WallMillis;
-use crate::engine::retry::{RESET_AFTER, is_over};
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::retry::{RESET_AFTER, is_over};
 use crate::package::NodeName;
 
 /// The current series of a package's failures.

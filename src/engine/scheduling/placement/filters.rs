@@ -1,19 +1,19 @@
 //! The filters that rule a node out for a package. The first one that fails gives the reason.
 
-use super::{Barred, Candidate, Obstacle, unreached};
+use super::{Candidate, ExcludedNodes, Obstacle, cannot_serve};
 use crate::engine::NodeId;
-use crate::engine::dependencies::{parted, stranded};
-use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::occupancy::Occupancy;
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::model::state::{Eligibility, PackageEntry, State};
 use crate::engine::replication::Group;
-use crate::engine::state::{Eligibility, PackageEntry, State};
+use crate::engine::scheduling::dependencies::{parted, stranded};
+use crate::engine::scheduling::occupancy::Occupancy;
 use crate::package::NodeName;
 
 /// Passes one listed node through all filters.
 pub(super) fn candidate<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
     name: &NodeName,
 ) -> Result<Candidate, Obstacle> {
@@ -35,20 +35,20 @@ pub(super) fn candidate<'s>(
     if runs_elsewhere && let Some(why) = duplicate(state, entry) {
         return Err(Obstacle::Unfit { why: format!("could not start it: {why}") });
     }
-    occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+    occupancy.on(node).has_capacity_for(entry, state.capacities.get(&node))?;
     Ok(Candidate {
         node,
         name: name.clone(),
         session,
-        unreached: unreached(state, entry, node),
-        is_coming: condition(entry, node) == Some(LocalHealth::Coming),
+        cannot_serve: cannot_serve(state, entry, node),
+        is_coming: condition(entry, node) == Some(LocalHealth::Starting),
         stranded: stranded(state, entry, occupancy, node),
     })
 }
 
 /// Describes a resource of the package that also runs outside pkgctl's control.
 fn duplicate(state: &State, entry: &PackageEntry) -> Option<String> {
-    entry.definition.resources.iter().find_map(|resource| state.duplicate(&entry.definition.name, resource))
+    entry.definition.resources.iter().find_map(|resource| state.duplicate(entry.name(), resource))
 }
 
 /// Checks the node's stored eligibility for the package.
@@ -94,7 +94,7 @@ pub(crate) fn accepts(state: &State, entry: &PackageEntry, node: NodeId) -> Resu
     {
         return Err(obstacle);
     }
-    if let Some(why) = state.unconfirmed_stop(&entry.definition.name, node) {
+    if let Some(why) = state.unconfirmed_stop(entry.name(), node) {
         return Err(Obstacle::Unfit { why });
     }
     if let Some(why) = state.pending_power_off(node) {

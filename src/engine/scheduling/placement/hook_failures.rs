@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::marker::Marker;
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::reporting::marker::Marker;
 use crate::engine::{NodeId, State};
 use crate::package::kind::NodeRole;
 use crate::package::{PackageName, Resource, ResourceName};
@@ -65,7 +65,7 @@ impl State {
         &'s self,
         entry: &'s PackageEntry,
     ) -> impl Iterator<Item = (&'s HookFailure, &'s Resource)> {
-        self.stored_hook_failures(&entry.definition.name).iter().filter_map(|failure| {
+        self.stored_hook_failures(entry.name()).iter().filter_map(|failure| {
             let mut with_hooks = entry.definition.resources.iter().filter(|resource| resource.hooks().is_some());
             Some((failure, with_hooks.find(|resource| resource.name == failure.result.resource)?))
         })

@@ -4,12 +4,12 @@ use std::fmt;
 
 use itertools::Itertools;
 
-use super::{Barred, Candidate, Obstacle, Placement, place, place_among};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::planner::displacement;
-use crate::engine::preflight::targets;
-use crate::engine::reason::Reason;
-use crate::engine::state::{Ownership, PackageEntry, State};
+use super::{Candidate, ExcludedNodes, Obstacle, Placement, place, place_among};
+use crate::engine::model::state::{Ownership, PackageEntry, State};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::planner::displacement;
+use crate::engine::scheduling::preflight::targets;
 use crate::engine::{Command, Feature, NodeId, Rejected, Token};
 use crate::package::{NodeName, PackageName};
 
@@ -81,13 +81,17 @@ enum Remedy {
 }
 
 /// Chooses the target among the nodes that have capacity for the package.
-pub(crate) fn choose(state: &State, barred: &Barred, request: &Request<'_>) -> Result<Choice, Refusal> {
+pub(crate) fn choose(state: &State, barred: &ExcludedNodes, request: &Request<'_>) -> Result<Choice, Refusal> {
     let (entry, owner) = owned(state, request.package)?;
     choose_candidate(state, barred, request, entry, owner).map_err(Refusal::NoTarget)
 }
 
 /// Like [`choose`], but if no node has capacity, a forced move displaces less important packages.
-pub(crate) fn choose_or_displace(state: &State, barred: &Barred, request: &Request<'_>) -> Result<Choice, Refusal> {
+pub(crate) fn choose_or_displace(
+    state: &State,
+    barred: &ExcludedNodes,
+    request: &Request<'_>,
+) -> Result<Choice, Refusal> {
     let (entry, owner) = owned(state, request.package)?;
     let mut no_target = match choose_candidate(state, barred, request, entry, owner) {
         Ok(choice) => return Ok(choice),
@@ -119,7 +123,7 @@ fn owned<'s>(state: &'s State, package: &PackageName) -> Result<(&'s PackageEntr
 /// The move to the best candidate that matches the request.
 fn choose_candidate(
     state: &State,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     request: &Request<'_>,
     entry: &PackageEntry,
     owner: &Ownership,
@@ -143,16 +147,16 @@ fn choose_candidate(
 }
 
 /// The nodes that pass the preflight and, if the owner can serve clients, can do so too.
-fn safe_targets(state: &State, barred: &Barred, entry: &PackageEntry, owner: &Ownership) -> Placement {
+fn safe_targets(state: &State, barred: &ExcludedNodes, entry: &PackageEntry, owner: &Ownership) -> Placement {
     let placement = targets(state, entry, barred);
-    let owner_can_serve = placement.candidates.iter().any(|to| to.node == owner.node && to.unreached.is_none());
+    let owner_can_serve = placement.candidates.iter().any(|to| to.node == owner.node && to.cannot_serve.is_none());
     if owner_can_serve { placement.answered_only() } else { placement }
 }
 
 /// A node on which the package would fit without some less important ones, and those packages.
 fn find_displacement(
     state: &State,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     request: &Request<'_>,
     entry: &PackageEntry,
     owner: &Ownership,
@@ -233,10 +237,10 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::engine::command::Entry;
-    use crate::engine::placement::Ruled;
+    use crate::engine::model::command::Entry;
+    use crate::engine::model::state::Eligibility;
     use crate::engine::scheduling::fixtures::{cluster, package};
-    use crate::engine::state::Eligibility;
+    use crate::engine::scheduling::placement::Ruled;
     use crate::engine::{Level, LogIndex, Reply, SessionId, WallMillis, apply};
     use crate::package::Constraints;
 
@@ -254,8 +258,9 @@ mod tests {
     fn two_packages(level: Level, capacity: u32) -> State {
         let mut state = cluster(level, &[capacity, capacity]);
         for (at, session, priority) in [(1, SessionId(1), 10), (2, SessionId(2), 0)] {
-            let wishes = Constraints { priority, needs: [("room".to_owned(), 4)].into(), ..Constraints::default() };
-            let definition = package(at, 2, wishes);
+            let constraints =
+                Constraints { priority, needs: [("room".to_owned(), 4)].into(), ..Constraints::default() };
+            let definition = package(at, 2, constraints);
             let package = definition.name.clone();
             submit(&mut state, Command::DefinePackage { definition, replaces: None });
             submit(&mut state, Command::RunPackage { package: package.clone(), node: None });
@@ -270,7 +275,7 @@ mod tests {
     }
 
     fn move_p1(state: &State, force: bool) -> Result<Choice, Refusal> {
-        choose_or_displace(state, &Barred::default(), &Request { package: &p1(), to: None, by: "root", force })
+        choose_or_displace(state, &ExcludedNodes::default(), &Request { package: &p1(), to: None, by: "root", force })
     }
 
     #[test]

@@ -6,12 +6,12 @@ use std::cmp::Reverse;
 
 use super::failure_order::RecentFailures;
 use super::readiness::{Cause, Verdict, verdict};
-use super::{Barred, Candidate, stays};
-use crate::engine::dependencies::companions;
-use crate::engine::occupancy::Occupancy;
-use crate::engine::preflight::with_restarting;
+use super::{Candidate, ExcludedNodes, stays};
+use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
-use crate::engine::state::{PackageEntry, State};
+use crate::engine::scheduling::dependencies::companions;
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::preflight::with_restarting;
 use crate::engine::{NodeId, WallMillis};
 use crate::package::Preference;
 
@@ -72,7 +72,7 @@ enum Precedence {
 pub(super) fn sort<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
     candidates: &mut [Candidate],
 ) {
@@ -117,16 +117,16 @@ impl Ranking<'_, '_> {
     fn rank(&self, to: &Candidate) -> Rank {
         let definition = &self.entry.definition;
         let load = self.occupancy.on(to.node);
-        let free_share = match definition.wishes.placement {
+        let free_share = match definition.constraints.placement {
             Preference::Listed | Preference::Fewest => ALL_FREE,
             Preference::Free => load.room(self.entry, self.state.capacities.get(&to.node)).min(ALL_FREE),
         };
-        let other_packages = match definition.wishes.placement {
+        let other_packages = match definition.constraints.placement {
             Preference::Listed => 0,
             Preference::Fewest | Preference::Free => load.count(&definition.name),
         };
         Rank {
-            cannot_serve_clients: to.unreached.is_some(),
+            cannot_serve_clients: to.cannot_serve.is_some(),
             readiness: self.readiness(to),
             stranded_companions: to.stranded,
             free_share: Reverse(free_share),
@@ -136,7 +136,7 @@ impl Ranking<'_, '_> {
 
     fn rank_after_failures(&self, to: &Candidate, failures: RecentFailures<'_>) -> RankAfterFailures {
         RankAfterFailures {
-            cannot_serve_clients: to.unreached.is_some(),
+            cannot_serve_clients: to.cannot_serve.is_some(),
             precedence: self.precedence(to),
             last_failure: failures.on(&to.name),
         }
@@ -181,12 +181,13 @@ impl Ranking<'_, '_> {
     /// Whether a switchover to this node would leave a companion, or another restarting package, without its place.
     fn strands_others(&self, to: &Candidate) -> bool {
         let Some(restarting) = &self.restarting else { return false };
-        to.stranded > 0 || restarting.on(to.node).bears(self.entry, self.state.capacities.get(&to.node)).is_err()
+        to.stranded > 0
+            || restarting.on(to.node).has_capacity_for(self.entry, self.state.capacities.get(&to.node)).is_err()
     }
 
     fn has_unready_companion(&self, to: &Candidate) -> bool {
         let companions = companions(self.state, self.entry);
-        companions.iter().any(|companion| self.state.unready(&companion.definition.name, to.node).is_some())
+        companions.iter().any(|companion| self.state.unready(companion.name(), to.node).is_some())
     }
 
     fn is_replica_unready(&self, to: &Candidate) -> bool {

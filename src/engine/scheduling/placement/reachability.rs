@@ -4,12 +4,13 @@ use std::net::IpAddr;
 
 use itertools::Itertools;
 
+use crate::engine::NodeId;
+use crate::engine::lifecycle::everywhere;
+use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
-use crate::engine::state::{PackageEntry, State};
-use crate::engine::{NodeId, everywhere};
 
 /// Why the package could not serve clients on `node` even if it ran there.
-pub fn unreached(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
+pub fn cannot_serve(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     no_link(state, entry, node)
         .or_else(|| everywhere::trouble(entry, node))
         .or_else(|| no_ping(state, entry, node))

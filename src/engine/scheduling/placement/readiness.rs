@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::cannot_serve;
 use super::hook_failures::HookFailure;
-use super::unreached;
-use crate::engine::dependencies::colocated_bases;
-use crate::engine::everywhere::{self, LocalHealth};
+use crate::engine::lifecycle::everywhere::{self, LocalHealth};
+use crate::engine::model::state::{PackageEntry, Phase};
 use crate::engine::replication::Group;
-use crate::engine::state::{PackageEntry, Phase};
+use crate::engine::scheduling::dependencies::colocated_bases;
 use crate::engine::{LogIndex, NodeId, State};
 use crate::package::probe::{Listener, NodeRole, Probe, probes};
 use crate::package::{NodeName, On, Package, PackageName, Resource, ResourceName};
@@ -101,7 +101,7 @@ impl Verdict {
 }
 
 pub(crate) fn verdict(state: &State, entry: &PackageEntry, node: NodeId) -> Verdict {
-    let package = &entry.definition.name;
+    let package = entry.name();
     let failing = |cause, reason| Verdict::Failing { cause, reason };
     let unknown = |cause, reason: &str| Verdict::Unknown { cause, reason: reason.to_owned() };
     if let Some(why) = state.unconfirmed_stop(package, node) {
@@ -116,7 +116,7 @@ pub(crate) fn verdict(state: &State, entry: &PackageEntry, node: NodeId) -> Verd
     if let Some(why) = entry.definition.resources.iter().find_map(|resource| state.duplicate(package, resource)) {
         return failing(Cause::Duplicate, why);
     }
-    if let Some(why) = unreached(state, entry, node) {
+    if let Some(why) = cannot_serve(state, entry, node) {
         return failing(Cause::Unreachable, why);
     }
     if let Some(copy) = Group::of(state, entry).and_then(|group| group.view(node)).filter(|copy| !copy.promotable) {
@@ -142,7 +142,7 @@ pub(crate) fn verdict(state: &State, entry: &PackageEntry, node: NodeId) -> Verd
 pub(crate) fn verdicts(state: &State) -> Vec<ReadinessView> {
     let mut all = Vec::new();
     for (package, entry) in &state.packages {
-        let is_running = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+        let is_running = entry.is_running();
         let owner = entry.owner.as_ref().map(|owner| owner.node);
         for (id, node) in &state.nodes {
             if entry.definition.nodes.contains(&node.name) || state.unconfirmed_stop(package, *id).is_some() {
@@ -165,7 +165,7 @@ pub(crate) fn verdicts(state: &State) -> Vec<ReadinessView> {
 fn runs_whole_service(state: &State, entry: &PackageEntry, node: NodeId) -> bool {
     let directs_clients = |it: &Resource| it.hold().address().is_some() || it.steering().is_some();
     entry.definition.resources.iter().all(|resource| resource.on == On::EveryNode || directs_clients(resource))
-        && everywhere::condition(entry, node) == Some(LocalHealth::Well)
+        && everywhere::condition(entry, node) == Some(LocalHealth::Healthy)
         && !everywhere::awaits_update(state, entry, node)
 }
 
@@ -197,7 +197,7 @@ impl State {
     }
 
     fn bases_of(&self, definition: &Package) -> Vec<&Package> {
-        let direct = definition.wishes.with.iter().filter_map(|name| self.packages.get(name));
+        let direct = definition.constraints.with.iter().filter_map(|name| self.packages.get(name));
         let bases = direct.flat_map(|base| colocated_bases(self, base).into_iter().chain([base]));
         bases.map(|base| &base.definition).collect()
     }
@@ -209,9 +209,9 @@ impl State {
         let probed = self.probed(&package.name, owner).filter(|it| it.revision == entry.revision)?;
         // Packages that never share a node may use the same ports.
         let is_displaced = |other: &PackageEntry| {
-            other.owner.as_ref().is_some_and(|owner| owner.node == standby)
-                && (package.wishes.apart_from.contains(&other.definition.name)
-                    || other.definition.wishes.apart_from.contains(&package.name))
+            other.is_owned_by(standby)
+                && (package.constraints.apart_from.contains(&other.definition.name)
+                    || other.definition.constraints.apart_from.contains(&package.name))
         };
         let may_be_freed = !probed.listeners.is_empty() && self.packages.values().any(is_displaced);
         let owners_address = self.nodes.get(&owner)?.address.ip();

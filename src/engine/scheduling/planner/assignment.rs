@@ -8,14 +8,14 @@ use std::fmt;
 
 use super::constraints::preempt;
 use super::{Draft, Plan, is_newly_healthy};
-use crate::engine::dependencies::{is_leaving, lack};
-use crate::engine::everywhere::first_start;
-use crate::engine::occupancy::{Occupancy, Owners};
-use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled};
-use crate::engine::preflight::is_reserved;
+use crate::engine::lifecycle::everywhere::first_start;
+use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
-use crate::engine::retry::is_over;
-use crate::engine::state::{PackageEntry, State};
+use crate::engine::scheduling::dependencies::{is_leaving, unmet_dependency};
+use crate::engine::scheduling::occupancy::{Occupancy, Owners};
+use crate::engine::scheduling::placement::{Candidate, Obstacle, Placement, Ruled};
+use crate::engine::scheduling::preflight::is_reserved;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Command, NodeId, WallMillis};
 use crate::package::{Millis, NodeName, Preference};
 
@@ -60,7 +60,7 @@ impl Present<'_> {
     /// Whether the package can start on `node` before any other has stopped.
     fn has_room(&self, state: &State, entry: &PackageEntry, node: NodeId) -> bool {
         self.owners.is_separate(entry, node)
-            && self.occupancy.on(node).bears(entry, state.capacities.get(&node)).is_ok()
+            && self.occupancy.on(node).has_capacity_for(entry, state.capacities.get(&node)).is_ok()
     }
 }
 
@@ -93,11 +93,11 @@ fn assign<'s>(
     plan: &mut Plan,
 ) -> Result<(), Wait> {
     let state = draft.state;
-    let name = &entry.definition.name;
+    let name = entry.name();
     if let Some(why) = state.standalone_wait().or_else(|| state.fence_wait(name)) {
         return Err(Wait::PreviousOwner(why));
     }
-    if let Some(why) = lack(state, entry) {
+    if let Some(why) = unmet_dependency(state, entry) {
         draft.reserve(entry);
         return Err(Wait::Dependency(why));
     }
@@ -149,7 +149,7 @@ fn wait_for_better_node(draft: &Draft<'_>, entry: &PackageEntry, placement: &Pla
 /// A node that may soon be the better choice: one that is listed earlier and has just come up or, with balanced placement, any
 /// that has just come up or may be about to return.
 fn arriving_node<'p>(draft: &Draft<'_>, entry: &PackageEntry, placement: &'p Placement) -> Option<&'p NodeName> {
-    match entry.definition.wishes.placement {
+    match entry.definition.constraints.placement {
         Preference::Listed => placement.awaited(&entry.definition.nodes),
         Preference::Fewest | Preference::Free => {
             let mut ruled_out = placement.ruled_out.iter();
@@ -190,7 +190,7 @@ fn starting_primary<'s>(draft: &Draft<'s>, entry: &PackageEntry, placement: &Pla
 fn starting_candidate<'p>(entry: &PackageEntry, placement: &'p Placement, now: WallMillis) -> Option<&'p NodeName> {
     let starting = placement.candidates.iter().find(|candidate| candidate.is_coming)?;
     let best = placement.candidates.first()?;
-    let is_worth_waiting = if best.unreached.is_some() {
+    let is_worth_waiting = if best.cannot_serve.is_some() {
         // No node is healthy, so the wait lasts for the start timeout.
         let unowned_since = entry.unowned.as_ref().map_or(now, |cause| cause.since);
         !is_over(first_start(entry), unowned_since, now)
@@ -210,7 +210,7 @@ fn list_position(entry: &PackageEntry, candidate: &Candidate) -> Option<usize> {
 fn yields_to_switchover(draft: &Draft<'_>, entry: &PackageEntry, node: NodeId) -> bool {
     let state = draft.state;
     let now = draft.seen.wall;
-    let was_displaced = state.displaced.get(&entry.definition.name) == Some(&entry.last_token);
+    let was_displaced = state.displaced.get(entry.name()) == Some(&entry.last_token);
     let was_waiting = entry.unowned.as_ref().is_some_and(|cause| is_over(WAITING_AFTER, cause.since, now));
     let is_failover = !was_displaced && !was_waiting;
     if is_failover || state.origin(entry).is_some() {

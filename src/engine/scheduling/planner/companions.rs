@@ -6,12 +6,12 @@
 //! - The companion keeps failing here, and is at least as important as its base.
 
 use super::{Draft, Plan};
-use crate::engine::dependencies::{companions, lack, priority};
-use crate::engine::placement::{Candidate, stays};
-use crate::engine::preflight::Preflight;
-use crate::engine::retry::is_over;
-use crate::engine::state::{Eligibility, Ownership, PackageEntry, State};
-use crate::engine::switchover::BACKOFF_MIN;
+use crate::engine::model::state::{Eligibility, Ownership, PackageEntry, State};
+use crate::engine::scheduling::dependencies::{companions, priority, unmet_dependency};
+use crate::engine::scheduling::placement::{Candidate, stays};
+use crate::engine::scheduling::preflight::Preflight;
+use crate::engine::scheduling::retry::is_over;
+use crate::engine::scheduling::switchover::BACKOFF_MIN;
 use crate::engine::{Command, Feature, WallMillis};
 use crate::package::NodeName;
 
@@ -24,7 +24,7 @@ pub(super) fn rescue(draft: &mut Draft<'_>, plan: &mut Plan) {
         return;
     }
     for (_, entry) in draft.wanted() {
-        let is_base = !entry.needed_by.is_empty() && entry.definition.wishes.with.is_empty();
+        let is_base = !entry.needed_by.is_empty() && entry.definition.constraints.with.is_empty();
         if is_base
             && let Some(owner) = draft.unbarred_owner(entry)
             && is_settled(draft, entry, owner)
@@ -37,8 +37,8 @@ pub(super) fn rescue(draft: &mut Draft<'_>, plan: &mut Plan) {
 /// Whether the base would otherwise keep running on its owner.
 fn is_settled(draft: &Draft<'_>, base: &PackageEntry, owner: &Ownership) -> bool {
     let is_preempted = owner.gives_way.is_some();
-    let is_moving = draft.occupancy.seat(&base.definition.name) != Some(owner.node);
-    !is_preempted && !is_moving && lack(draft.state, base).is_none()
+    let is_moving = draft.occupancy.seat(base.name()) != Some(owner.node);
+    !is_preempted && !is_moving && unmet_dependency(draft.state, base).is_none()
 }
 
 /// Moves the base for the first failed companion that has a target.
@@ -55,7 +55,7 @@ fn move_for_failed_companion<'s>(draft: &mut Draft<'s>, base: &'s PackageEntry, 
             companion.definition.name, from.name, to.name
         );
         draft.occupancy.put(base, to.node);
-        let package = base.definition.name.clone();
+        let package = base.name().clone();
         let command = Command::MovePackage { package, token: owner.token, to: to.node, why: why.as_str().into() };
         plan.propose(command, why);
         return;
@@ -66,7 +66,7 @@ fn move_for_failed_companion<'s>(draft: &mut Draft<'s>, base: &'s PackageEntry, 
 fn is_down_after_failure(state: &State, companion: &PackageEntry, node: &NodeName) -> bool {
     companion.owner.is_none()
         && matches!(companion.eligibility.get(node), Some(Eligibility::Failed { .. }))
-        && state.maintenance.of(&companion.definition.name).is_none()
+        && state.maintenance.of(companion.name()).is_none()
 }
 
 /// Where to move `base` so that `companion` can run. `from` is the name of the owner's node.
@@ -80,7 +80,7 @@ fn choose_target<'s>(
     let state = draft.state;
     let mut candidates = draft.place(base).candidates;
     // One attempt per node and outage, or a companion that fails everywhere would keep its base moving.
-    candidates.retain(|to| to.node != owner.node && to.unreached.is_none() && is_untried(companion, &to.name));
+    candidates.retain(|to| to.node != owner.node && to.cannot_serve.is_none() && is_untried(companion, &to.name));
 
     // The companion was healthy until its base moved here, so the move is undone, regardless of any backoff.
     if let Some((origin, _)) = state.origin(companion)
@@ -95,7 +95,7 @@ fn choose_target<'s>(
     if !keeps_failing {
         return None;
     }
-    if priority(state, companion) < base.definition.wishes.priority {
+    if priority(state, companion) < base.definition.constraints.priority {
         return None;
     }
     candidates.into_iter().find(|to| {

@@ -1,13 +1,13 @@
 //! Moves that placement constraints require: failback, and preemption by priority.
 
 use super::{Draft, Plan};
-use crate::engine::dependencies::{companions, is_leaving, priority, stranded};
-use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::{Candidate, Obstacle, Placement, Ruled, unreached};
-use crate::engine::reason::Reason;
-use crate::engine::retry::is_over;
-use crate::engine::state::{Ownership, PackageEntry, Phase, State};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::model::state::{Ownership, PackageEntry, Phase, State};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::{companions, is_leaving, priority, stranded};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::{Candidate, Obstacle, Placement, Ruled, cannot_serve};
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Command, NodeId, Token, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
@@ -21,10 +21,10 @@ pub(super) fn fail_back(draft: &mut Draft<'_>, plan: &mut Plan) {
     let minute = u16::try_from(draft.seen.wall.0 / MINUTE_MS % DAY_MINUTES).unwrap_or_default();
     // A package with a `with` dependency follows that package instead.
     let is_open = |entry: &PackageEntry| {
-        entry.definition.wishes.failback.is_open(minute) && entry.definition.wishes.with.is_empty()
+        entry.definition.constraints.failback.is_open(minute) && entry.definition.constraints.with.is_empty()
     };
-    let wishes = draft.wanted().into_iter().filter(|(_, entry)| is_open(entry));
-    for (_, entry) in wishes {
+    let constraints = draft.wanted().into_iter().filter(|(_, entry)| is_open(entry));
+    for (_, entry) in constraints {
         let Some(owner) = stable_owner(entry, draft.seen.wall) else { continue };
         let rank = |name: &NodeName| entry.definition.nodes.iter().position(|node| node == name);
         let Some(from) = draft.state.nodes.get(&owner.node).map(|member| member.name.clone()) else { continue };
@@ -42,7 +42,7 @@ pub(super) fn fail_back(draft: &mut Draft<'_>, plan: &mut Plan) {
 
 /// The owner, if the package is running, has been there for [`FAILBACK_UPTIME_MIN`], and is not about to leave.
 fn stable_owner(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
-    let runs = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Running);
+    let runs = entry.is_running();
     entry.owner.as_ref().filter(|owner| {
         runs && owner.moving_to.is_none() && owner.gives_way.is_none() && is_over(FAILBACK_UPTIME_MIN, owner.since, now)
     })
@@ -53,17 +53,17 @@ fn stable_owner(entry: &PackageEntry, now: WallMillis) -> Option<&Ownership> {
 fn is_proven(draft: &Draft<'_>, entry: &PackageEntry, to: &Candidate) -> bool {
     let state = draft.state;
     let now = draft.seen.wall;
-    let after = entry.definition.wishes.failback_after;
+    let after = entry.definition.constraints.failback_after;
     let well = |since: Option<WallMillis>| since.is_some_and(|since| is_over(after, since, now));
     let local = match condition(entry, to.node) {
         None => true,
-        Some(LocalHealth::Well) => well(entry.every_node.get(&to.node).map(|report| report.since)),
-        Some(LocalHealth::Coming | LocalHealth::Ill) => false,
+        Some(LocalHealth::Healthy) => well(entry.every_node.get(&to.node).map(|report| report.since)),
+        Some(LocalHealth::Starting | LocalHealth::Unhealthy) => false,
     };
     let has_failed =
         |entry: &PackageEntry| entry.failures.get(&to.name).is_some_and(|failures| !is_over(after, failures.last, now));
     let failed = has_failed(entry) || companions(state, entry).into_iter().any(has_failed);
-    to.unreached.is_none() && local && !failed && well(state.well_since.get(&to.node).copied())
+    to.cannot_serve.is_none() && local && !failed && well(state.well_since.get(&to.node).copied())
 }
 
 /// Preempts less important packages on a node where `entry` could otherwise run. Returns a note that names the stopping
@@ -77,7 +77,7 @@ pub(super) fn preempt<'s>(
     let full = placement.ruled_out.iter().filter(is_crowded);
     let state = draft.state;
     let options = full.filter(|ruled| !entry.failures.contains_key(&ruled.name)).filter_map(|ruled| {
-        let node = state.node_named(&ruled.name).filter(|node| unreached(state, entry, *node).is_none())?;
+        let node = state.node_named(&ruled.name).filter(|node| cannot_serve(state, entry, *node).is_none())?;
         draft.preflight().can_start(entry, node).ok()?;
         Some((ruled, node, choose_victims(state, &draft.occupancy, entry, node)?))
     });
@@ -97,7 +97,7 @@ pub(super) fn preempt<'s>(
         if owner.gives_way.is_some() || owner.moving_to.is_some() {
             continue;
         }
-        let why = Reason::GivesWay { to: entry.definition.name.clone(), node: ruled.name.clone() };
+        let why = Reason::GivesWay { to: entry.name().clone(), node: ruled.name.clone() };
         let explanation = why.to_string();
         let command = Command::GiveWay { package: name.clone(), token: owner.token, why };
         plan.propose(command, explanation);
@@ -144,7 +144,7 @@ fn choose_victims<'s>(
     entry: &PackageEntry,
     node: NodeId,
 ) -> Option<Vec<(&'s PackageName, &'s Ownership)>> {
-    let own = &entry.definition.name;
+    let own = entry.name();
     let rank = |entry: &PackageEntry| priority(state, entry);
     let mut without = occupancy.on(node).clone();
     let capacities = state.capacities.get(&node);
@@ -163,18 +163,18 @@ fn choose_victims<'s>(
     there.sort_by_cached_key(|(_, other)| rank(other));
     let mut victims = Vec::new();
     for (name, other) in there {
-        if without.bears(entry, capacities).is_ok() {
+        if without.has_capacity_for(entry, capacities).is_ok() {
             break;
         }
         without.take(name);
         victims.push((name, other));
     }
-    without.bears(entry, capacities).ok()?;
+    without.has_capacity_for(entry, capacities).ok()?;
     // Later victims may have made an earlier one unnecessary.
     let mut needed = Vec::new();
     for (name, other) in victims {
         without.put(other);
-        if without.bears(entry, capacities).is_err() {
+        if without.has_capacity_for(entry, capacities).is_err() {
             without.take(name);
             needed.push((name, other.owner.as_ref()?));
         }

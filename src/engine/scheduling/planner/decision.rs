@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use itertools::Itertools;
 
-use crate::engine::fence::FenceAction;
+use crate::engine::membership::fence::FenceAction;
 use crate::engine::{Command, LogIndex, NodeId, SessionId, SetId};
 use crate::package::PackageName;
 
@@ -173,7 +173,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Command::EndMaintenance { scope } => write!(f, "end maintenance of {scope}"),
         Command::WarnOfMaintenance { scope } => write!(f, "warn of the long maintenance of {scope}"),
         Command::EndStopWait { package, .. } => write!(f, "end the wait for the stop of {package}"),
-        Command::SayEnding { session, ends: false, .. } => write!(f, "cancel the shutdown of session {session}"),
+        Command::ReportShutdown { session, ends: false, .. } => write!(f, "cancel the shutdown of session {session}"),
         Command::RaiseLevel { to } => write!(f, "raise the cluster's level to {to}"),
         Command::UseKey { id } => write!(f, "use datagram key {id}"),
         Command::DropKeys { keep } => write!(f, "drop all datagram keys but {keep}"),
@@ -203,7 +203,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::EndFence { .. }
         | Command::ConfirmFence { .. }
         | Command::ConfirmUnlisted
-        | Command::SayWhole
+        | Command::EndStandalone
         | Command::RotateKey
         | Command::SetProfile { .. }
         | Command::Retime { .. }
@@ -222,7 +222,7 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ReportService { .. }
         | Command::ReportQuorumLoss { .. }
         | Command::SetTwoNode { .. }
-        | Command::SayTold { .. }
+        | Command::ReportDelivery { .. }
         | Command::AddKey { .. }
         | Command::HaveKeys { .. }
         | Command::Kv(_)
@@ -231,15 +231,15 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::BeginMaintenance { .. }
         | Command::BeginKeepRunning { .. }
         | Command::ReportKeepRunning { .. }
-        | Command::SayInterfaces { .. }
-        | Command::SayCondition { .. }
+        | Command::ReportInterfaces { .. }
+        | Command::ReportLocalHealth { .. }
         | Command::ReportContainment { .. }
         | Command::ReportReadiness { .. }
         | Command::ChangeReplication { .. }
-        | Command::SayEnding { ends: true, .. }
+        | Command::ReportShutdown { ends: true, .. }
         | Command::RaiseTokens { .. }
-        | Command::SayWatchdog { .. }
-        | Command::SayHttp { .. }) => write!(f, "{other:?}"),
+        | Command::ReportWatchdog { .. }
+        | Command::ReportHttp { .. }) => write!(f, "{other:?}"),
     }
 }
 

@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 use self::departure::{Departure, crowded_packages, reason_to_leave};
 use super::constraints::preempt;
 use super::{Draft, Plan, is_newly_healthy};
-use crate::engine::dependencies::{bases, lack};
-use crate::engine::everywhere::{LocalHealth, condition};
-use crate::engine::placement::{Candidate, Placement, stays};
-use crate::engine::state::{Ownership, PackageEntry, State};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::model::state::{Ownership, PackageEntry, State};
+use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
+use crate::engine::scheduling::placement::{Candidate, Placement, stays};
 use crate::engine::{Feature, NodeId};
 use crate::package::PackageName;
 
@@ -166,7 +166,7 @@ fn target_off_unreachable_owner<'s>(
     }
 
     let mut candidates = draft.place(entry).candidates;
-    candidates.retain(|to| to.node != owner.node && to.unreached.is_none() && to.stranded == 0);
+    candidates.retain(|to| to.node != owner.node && to.cannot_serve.is_none() && to.stranded == 0);
     if candidates.iter().any(|to| is_moving_to(owner, to.node)) {
         return Target::Wait(Wait::AlreadyMoving);
     }
@@ -176,7 +176,7 @@ fn target_off_unreachable_owner<'s>(
     if !has_link {
         return Target::Node(to);
     }
-    if condition(entry, owner.node) == Some(LocalHealth::Coming) && is_newly_healthy(entry, to.node, now) {
+    if condition(entry, owner.node) == Some(LocalHealth::Starting) && is_newly_healthy(entry, to.node, now) {
         return Target::Wait(Wait::OwnerAboutToBeHealthy);
     }
     if network::has_lost_pings(state, entry, owner.node) {
@@ -192,9 +192,9 @@ fn target_off_unreachable_owner<'s>(
 
 /// Whether the package runs `with` another one, or has to stop because a dependency is unmet or is moved by this plan.
 fn follows_base(state: &State, entry: &PackageEntry, earlier: &EarlierMoves<'_>) -> bool {
-    !entry.definition.wishes.with.is_empty()
-        || lack(state, entry).is_some()
-        || bases(state, entry).iter().any(|base| earlier.planned.contains(&base.definition.name))
+    !entry.definition.constraints.with.is_empty()
+        || unmet_dependency(state, entry).is_some()
+        || bases(state, entry).iter().any(|base| earlier.planned.contains(base.name()))
 }
 
 /// Whether the package is about to stop on its owner whatever the planner decides, and cannot return there.
@@ -219,7 +219,7 @@ impl Urgency {
     fn accepts<'s>(self, draft: &Draft<'s>, entry: &'s PackageEntry, node: NodeId) -> bool {
         match self {
             Urgency::Voluntary => draft.may_move(entry, node),
-            Urgency::Crowded => draft.state.unready(&entry.definition.name, node).is_none(),
+            Urgency::Crowded => draft.state.unready(entry.name(), node).is_none(),
             Urgency::StopsAnyway => true,
         }
     }

@@ -3,11 +3,11 @@
 
 use super::assignment::awaited_primary;
 use super::{Decision, Draft, Observations, Plan, Step};
-use crate::engine::command::Takeover;
-use crate::engine::dependencies::survives;
-use crate::engine::occupancy::Owners;
-use crate::engine::reason::{Reason, unheard};
-use crate::engine::state::{Ownership, PackageEntry, State};
+use crate::engine::model::command::Takeover;
+use crate::engine::model::state::{Ownership, PackageEntry, State};
+use crate::engine::reporting::reason::{Reason, unheard};
+use crate::engine::scheduling::dependencies::survives;
+use crate::engine::scheduling::occupancy::Owners;
 use crate::engine::{Command, NodeId, SessionId};
 
 /// Collects agreements for each unresponsive session, and then proposes its expiry together with the takeovers.
@@ -58,7 +58,7 @@ fn take_over<'s>(
     owner: &Ownership,
 ) -> Option<Takeover> {
     let state = draft.state;
-    let name = &entry.definition.name;
+    let name = entry.name();
     draft.occupancy.take(name);
     // It waits until its node is fenced, or has stopped it.
     if state.takeover_wait(name, owner.node, owner.session).is_some() {

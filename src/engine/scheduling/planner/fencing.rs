@@ -1,9 +1,9 @@
 //! Schedules fencing: one attempt per node at a time, with backoff after a failure.
 
 use super::{Decision, Observations, Plan, Step};
-use crate::engine::fence::Fencing;
-use crate::engine::fence::levels::attempt_limit;
-use crate::engine::retry::is_over;
+use crate::engine::membership::fence::Fencing;
+use crate::engine::membership::fence::levels::attempt_limit;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{NodeId, State};
 use crate::package::{Millis, PackageName};
 

@@ -1,9 +1,9 @@
-//! Advances the rotation of the datagram key, once the keepers have confirmed each step (`engine::keys`).
+//! Advances the rotation of the datagram key, once the keepers have confirmed each step (`engine::access::keys`).
 
 use itertools::Itertools;
 
 use super::{ChangeStep, Decision, Plan, Step, Waits};
-use crate::engine::keys::KeyStep;
+use crate::engine::access::keys::KeyStep;
 use crate::engine::{Command, State};
 
 /// Plans the next step of a rotation, or notes which keepers it waits for.

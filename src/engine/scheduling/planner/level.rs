@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{ChangeStep, Decision, Observations, Plan, Step, Waits};
-use crate::engine::level::ProgramVersion;
+use crate::engine::model::level::ProgramVersion;
 use crate::engine::{Command, Level, NodeId, State};
 
 /// Raises the level to the lowest one that the members report, or notes which members prevent that. A member that is

@@ -16,8 +16,8 @@ use itertools::Itertools;
 use super::{ChangeStep, Decision, Observations, Plan, Step, Waits};
 use crate::engine::apply::check_removal;
 use crate::engine::lease::may_add;
-use crate::engine::preflight::targets;
-use crate::engine::state::{Desired, Phase};
+use crate::engine::model::state::{Desired, Phase};
+use crate::engine::scheduling::preflight::targets;
 use crate::engine::{Command, NodeId, SetId, State};
 use crate::package::PackageName;
 

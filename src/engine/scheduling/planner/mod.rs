@@ -34,15 +34,15 @@ pub(crate) use level::outdated_members;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::dependencies::{bases, priority};
-use crate::engine::event::Timeline;
-use crate::engine::level::ProgramVersion;
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::{Barred, Placement, place_among, stays};
-use crate::engine::preflight::Preflight;
-use crate::engine::reason::Reason;
-use crate::engine::retry::is_over;
-use crate::engine::state::{Desired, Ownership, PackageEntry, State};
+use crate::engine::model::level::ProgramVersion;
+use crate::engine::model::state::{Desired, Ownership, PackageEntry, State};
+use crate::engine::reporting::event::Timeline;
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::{bases, priority};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::{ExcludedNodes, Placement, place_among, stays};
+use crate::engine::scheduling::preflight::Preflight;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Command, Incarnation, NodeId, SessionId, SetId, WallMillis};
 use crate::package::{Millis, PackageName};
 
@@ -111,8 +111,8 @@ impl Observations {
     }
 
     /// The sessions that must not receive packages.
-    fn barred(&self) -> Barred {
-        Barred::new(self.newest, &self.arriving, &self.unleased, &self.presumed_down()).at(self.wall)
+    fn barred(&self) -> ExcludedNodes {
+        ExcludedNodes::new(self.newest, &self.arriving, &self.unleased, &self.presumed_down()).at(self.wall)
     }
 }
 
@@ -147,7 +147,7 @@ fn is_newly_healthy(entry: &PackageEntry, node: NodeId, now: WallMillis) -> bool
 struct Draft<'s> {
     state: &'s State,
     seen: &'s Observations,
-    barred: Barred,
+    barred: ExcludedNodes,
     occupancy: Occupancy<'s>,
     /// The packages that should run and are not in maintenance. They are ordered by descending priority, then with
     /// dependencies first, then by descending `needs`, because large packages are the hardest to place.
@@ -158,7 +158,8 @@ impl<'s> Draft<'s> {
     fn of(state: &'s State, seen: &'s Observations) -> Self {
         let wanted = state.packages.iter().filter(|(_, entry)| entry.desired == Desired::Running);
         let mut wanted: Vec<_> = wanted.filter(|(name, _)| state.maintenance.of(name).is_none()).collect();
-        let needs = |entry: &PackageEntry| entry.definition.wishes.needs.values().copied().map(u64::from).sum::<u64>();
+        let needs =
+            |entry: &PackageEntry| entry.definition.constraints.needs.values().copied().map(u64::from).sum::<u64>();
         wanted.sort_by_cached_key(|(_, entry)| {
             (Reverse(priority(state, entry)), bases(state, entry).len(), Reverse(needs(entry)))
         });
@@ -177,7 +178,7 @@ impl<'s> Draft<'s> {
     /// Proposes a switchover, and counts the package on its target from now on.
     fn propose_move(&mut self, entry: &'s PackageEntry, owner: &Ownership, to: NodeId, why: Reason, plan: &mut Plan) {
         self.occupancy.put(entry, to);
-        let package = entry.definition.name.clone();
+        let package = entry.name().clone();
         let explanation = why.to_string();
         plan.propose(Command::MovePackage { package, token: owner.token, to, why }, explanation);
     }
@@ -195,11 +196,12 @@ impl<'s> Draft<'s> {
     /// Reserves a node for a package whose dependencies all have one, so that no less important package takes the
     /// capacity.
     fn reserve(&mut self, entry: &'s PackageEntry) {
-        if bases(self.state, entry).iter().any(|base| self.occupancy.seat(&base.definition.name).is_none()) {
+        if bases(self.state, entry).iter().any(|base| self.occupancy.seat(base.name()).is_none()) {
             return;
         }
-        let beside = entry.definition.wishes.with.iter().find_map(|base| self.occupancy.seat(base));
-        let fits = |node: &NodeId| self.occupancy.on(*node).bears(entry, self.state.capacities.get(node)).is_ok();
+        let beside = entry.definition.constraints.with.iter().find_map(|base| self.occupancy.seat(base));
+        let fits =
+            |node: &NodeId| self.occupancy.on(*node).has_capacity_for(entry, self.state.capacities.get(node)).is_ok();
         let node = match beside {
             Some(node) => Some(node).filter(fits),
             None => self.place(entry).candidates.first().map(|candidate| candidate.node),

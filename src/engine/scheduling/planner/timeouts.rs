@@ -1,9 +1,9 @@
 //! Ends what lasts only for a time: failures, shutdown announcements, maintenance, drains and waits for a stop.
 
 use super::{FAILURE_LASTS, Observations, Plan};
-use crate::engine::maintenance::LONG_AFTER;
-use crate::engine::retry::{Failures, is_over};
-use crate::engine::state::{Eligibility, State};
+use crate::engine::model::state::{Eligibility, State};
+use crate::engine::scheduling::maintenance::LONG_AFTER;
+use crate::engine::scheduling::retry::{Failures, is_over};
 use crate::engine::{Command, Feature};
 use crate::package::Millis;
 
@@ -30,7 +30,7 @@ pub(super) fn clear_old_failures(state: &State, seen: &Observations, plan: &mut 
 pub(super) fn cancel_stale_shutdowns(state: &State, seen: &Observations, plan: &mut Plan) {
     for (session, ending) in &state.ending {
         if is_over(SHUTDOWN_ANNOUNCEMENT_TTL, ending.since, seen.wall) {
-            let command = Command::SayEnding { session: *session, ends: false, stops: false };
+            let command = Command::ReportShutdown { session: *session, ends: false, stops: false };
             let why = format!("the node announced a shutdown {SHUTDOWN_ANNOUNCEMENT_TTL} ago and is still up");
             plan.propose(command, why);
         }

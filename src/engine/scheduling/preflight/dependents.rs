@@ -1,10 +1,10 @@
 //! Predicts where the dependents of a package would start again after it has stopped, and whether they could run there.
 
 use super::{Preflight, check_copy, check_reachable, current_node, is_in_service};
-use crate::engine::dependencies::{bases, dependents};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::{Obstacle, eligible, place_among, stays};
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::dependencies::{bases, dependents};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::{Obstacle, eligible, place_among, stays};
 use crate::engine::{Feature, NodeId};
 
 impl<'s> Preflight<'_, 's> {
@@ -19,7 +19,7 @@ impl<'s> Preflight<'_, 's> {
         let state = self.state;
         let failed = failed.map(|failed| &failed.definition.name);
         let mut affected = dependents(state, entry);
-        affected.retain(|dependent| is_in_service(state, dependent) || failed == Some(&dependent.definition.name));
+        affected.retain(|dependent| is_in_service(state, dependent) || failed == Some(dependent.name()));
         // A package has more bases than any of its bases, so this is the order in which they start.
         affected.sort_by_cached_key(|dependent| bases(state, dependent).len());
         occupancy.put(entry, node);
@@ -37,7 +37,7 @@ impl<'s> Preflight<'_, 's> {
     fn next_node(&self, entry: &'s PackageEntry, occupancy: &Occupancy<'s>) -> Result<NodeId, String> {
         let state = self.state;
         // A companion has no choice.
-        if !entry.definition.wishes.with.is_empty() {
+        if !entry.definition.constraints.with.is_empty() {
             let node = node_of_bases(entry, occupancy)
                 .ok_or("the packages that it must run with would be on different nodes")?;
             return self.try_node(entry, node, occupancy);
@@ -87,7 +87,7 @@ impl<'s> Preflight<'_, 's> {
         if !becomes_origin && !state.may_return(entry, node) {
             stays(state, node)?;
         }
-        occupancy.on(node).bears(entry, state.capacities.get(&node))?;
+        occupancy.on(node).has_capacity_for(entry, state.capacities.get(&node))?;
         self.can_start(entry, node)?;
         if !is_current {
             check_copy(state, entry, node)?;
@@ -98,7 +98,7 @@ impl<'s> Preflight<'_, 's> {
 
 /// The node of the packages that `entry` must run with, if they all have the same one.
 fn node_of_bases(entry: &PackageEntry, occupancy: &Occupancy<'_>) -> Option<NodeId> {
-    let (first, others) = entry.definition.wishes.with.split_first()?;
+    let (first, others) = entry.definition.constraints.with.split_first()?;
     let node = occupancy.seat(first)?;
     others.iter().all(|base| occupancy.seat(base) == Some(node)).then_some(node)
 }

@@ -1,23 +1,23 @@
 //! Whether an update or a restart would leave a running package down. Each check returns the reason to refuse it.
 
 use super::{Preflight, is_in_service};
-use crate::engine::dependencies::is_leaving;
-use crate::engine::forecast::{Supposition, forecast};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::Barred;
-use crate::engine::planner::Observations;
+use crate::engine::model::state::{PackageEntry, Phase};
 use crate::engine::replication::Group;
-use crate::engine::state::{PackageEntry, Phase};
+use crate::engine::scheduling::dependencies::is_leaving;
+use crate::engine::scheduling::forecast::{Scenario, forecast};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::ExcludedNodes;
+use crate::engine::scheduling::planner::Observations;
 use crate::engine::{Command, State};
 use crate::package::{Package, PackageName};
 
 /// Why the constraints of a new definition would leave a running package without a node, if they would.
 pub(crate) fn update_outage(state: &State, seen: &Observations, new: &Package) -> Option<String> {
     let entry = state.packages.get(&new.name)?;
-    if entry.definition.wishes == new.wishes {
+    if entry.definition.constraints == new.constraints {
         return None;
     }
-    let update = Supposition::Said(Command::DefinePackage { definition: new.clone(), replaces: Some(entry.revision) });
+    let update = Scenario::Said(Command::DefinePackage { definition: new.clone(), replaces: Some(entry.revision) });
     // An invalid definition is refused when it is applied.
     let changes = forecast(state, seen, &update, "").ok()?.packages;
     let stopped = changes.iter().find(|change| change.to.is_none() && would_keep_running(state, &change.package))?;
@@ -36,12 +36,12 @@ pub(crate) fn start_outage(state: &State, entry: &PackageEntry) -> Option<String
         return None;
     }
     let owner = entry.owner.as_ref()?.node;
-    let why = state.unready(&entry.definition.name, owner)?;
+    let why = state.unready(entry.name(), owner)?;
     Some(format!("{} cannot start the package: {why}", state.name_of(owner)))
 }
 
 /// Why a package or its dependents could not start again after a restart on its owner.
-pub(crate) fn restart_outage(state: &State, barred: &Barred, entry: &PackageEntry) -> Option<String> {
+pub(crate) fn restart_outage(state: &State, barred: &ExcludedNodes, entry: &PackageEntry) -> Option<String> {
     let owner = entry.owner.as_ref()?.node;
     if Group::of(state, entry).is_some_and(|group| group.would_stay_stopped(owner)) {
         return Some(

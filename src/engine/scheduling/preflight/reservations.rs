@@ -1,10 +1,10 @@
 //! The capacity that switchovers in progress still need: a place to return to, and places for the dependents that restart.
 
 use super::{current_node, is_in_service};
-use crate::engine::dependencies::{bases, colocated_bases};
-use crate::engine::occupancy::Occupancy;
-use crate::engine::retry::is_over;
-use crate::engine::state::PackageEntry;
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::dependencies::{bases, colocated_bases};
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{Feature, NodeId, State, WallMillis};
 use crate::package::Millis;
 
@@ -32,12 +32,12 @@ pub(in crate::engine) fn is_reserved<'s>(
     for other in returning {
         // A companion returns together with the packages that it must run with.
         for member in colocated_bases(state, other).into_iter().chain([other]) {
-            if load.bears(member, capacities).is_ok() {
+            if load.has_capacity_for(member, capacities).is_ok() {
                 load.put(member);
             }
         }
     }
-    load.bears(entry, capacities).is_err()
+    load.has_capacity_for(entry, capacities).is_err()
 }
 
 /// Whether the package is moving off `node`, or has recently stopped there for a switchover that has not succeeded yet.
@@ -49,7 +49,7 @@ fn may_have_to_return(
     now: WallMillis,
 ) -> bool {
     let is_moving_away = entry.owner.as_ref().is_some_and(|owner| owner.node == node && owner.gives_way.is_none())
-        && occupancy.seat(&entry.definition.name).is_some_and(|seat| seat != node);
+        && occupancy.seat(entry.name()).is_some_and(|seat| seat != node);
     (is_moving_away || has_recently_left(state, entry, node, now)) && is_in_service(state, entry)
 }
 
@@ -65,9 +65,9 @@ pub(in crate::engine) fn with_restarting<'s>(state: &'s State, occupancy: &Occup
     dependents.sort_by_cached_key(|entry| bases(state, entry).len());
     let mut occupancy = occupancy.clone();
     for entry in dependents {
-        let node = match entry.definition.wishes.with.first() {
+        let node = match entry.definition.constraints.with.first() {
             Some(base) => occupancy.seat(base),
-            None => occupancy.seat(&entry.definition.name).or_else(|| current_node(state, entry)),
+            None => occupancy.seat(entry.name()).or_else(|| current_node(state, entry)),
         };
         if let Some(node) = node {
             occupancy.put(entry, node);
@@ -77,5 +77,5 @@ pub(in crate::engine) fn with_restarting<'s>(state: &'s State, occupancy: &Occup
 }
 
 fn has_bases(entry: &PackageEntry) -> bool {
-    entry.definition.wishes.bases().next().is_some()
+    entry.definition.constraints.bases().next().is_some()
 }

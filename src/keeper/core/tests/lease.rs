@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::state::DatagramKey;
+use crate::engine::model::state::DatagramKey;
 
 #[test]
 fn only_a_session_with_the_keepers_nonce_is_renewed() {

@@ -1,7 +1,7 @@
 //! In-place upgrades: taking and restoring snapshots.
 
 use super::*;
-use crate::engine::codec;
+use crate::engine::base::codec;
 
 /// A snapshot written by 0.2.0. Every later release must either read it or decline the upgrade beforehand.
 const SNAPSHOT_0_2_0: &[u8] = include_bytes!("left-by-0.2.0");

@@ -3,7 +3,7 @@
 use std::assert_matches;
 
 use super::*;
-use crate::engine::state;
+use crate::engine::model::state;
 
 const TIMEOUT: Millis = Millis::from_secs(10);
 const PET: &str = "watchdog Pet";

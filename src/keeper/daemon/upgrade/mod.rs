@@ -32,7 +32,8 @@ use nix::unistd::execv;
 
 use super::command::{CAN_RESUME, RESUME};
 use super::event_loop::Daemon;
-use crate::engine::{HolderTime, codec};
+use crate::engine::HolderTime;
+use crate::engine::base::codec;
 use crate::host::inherited::Descriptors;
 
 /// How long the agent's frames are left unread, so that running commands finish and no new ones start.
@@ -119,7 +120,7 @@ impl Daemon {
         self.note(format!(
             "cannot upgrade the keeper in place, so it remains at pkgctl {}: {why}. Nothing was interrupted. To \
              upgrade, drain this node and restart the keeper",
-            crate::engine::level::program_version()
+            crate::engine::model::level::program_version()
         ));
     }
 

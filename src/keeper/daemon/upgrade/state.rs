@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, RawFd};
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::codec;
+use crate::engine::base::codec;
 use crate::host::clock::ClockState;
 use crate::host::inherited::{Descriptors, take};
 use crate::keeper::core::Snapshot;

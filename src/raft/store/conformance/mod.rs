@@ -22,7 +22,7 @@ use super::load::{OpenError, OpenStore, open};
 use super::log::LogStore;
 use super::snapshot::{Snapshot, SnapshotFiles, SnapshotHead};
 use super::writer::Done;
-use crate::engine::command::{Command, Entry};
+use crate::engine::model::command::{Command, Entry};
 use crate::engine::{ClusterId, NodeId, Profile, State, WallMillis};
 use crate::raft::record::{LogMark, LogRecord, Payload, Vote};
 

@@ -8,8 +8,9 @@ use super::super::identity::{IDENTITY_FILE, Identity, STORE_DIR, create};
 use super::super::load::OpenError;
 use super::super::{Table, Write, key};
 use super::{IDENTITY, Testbed, all, answered, append, close, mark, on_both, record};
-use crate::engine::command::{Command, Entry};
-use crate::engine::{Level, NodeId, State, WallMillis, codec};
+use crate::engine::base::codec;
+use crate::engine::model::command::{Command, Entry};
+use crate::engine::{Level, NodeId, State, WallMillis};
 use crate::raft::record::{LogRecord, Payload};
 
 on_both!(

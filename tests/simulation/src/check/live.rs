@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use pkgctl::api::backend::Backend;
 use pkgctl::engine::State;
-use pkgctl::engine::everywhere::{LocalHealth, condition};
-use pkgctl::engine::state::{Desired, Eligibility, PackageEntry, Phase};
+use pkgctl::engine::lifecycle::everywhere::{LocalHealth, condition};
+use pkgctl::engine::model::state::{Desired, Eligibility, PackageEntry, Phase};
 use pkgctl::keeper_protocol::Place;
 use pkgctl::package::On;
 
@@ -137,7 +137,7 @@ fn not_everywhere(world: &World, entry: &PackageEntry) -> Option<String> {
         let is_up = |place: &Place| !place.is_leased() && place.package == entry.definition.name;
         let up = kernel.leashes.iter().filter(|(place, leash)| is_up(place) && leash.is_up()).count();
         let said = condition(entry, node);
-        (up != wanted || said.is_some_and(|said| said != LocalHealth::Well)).then(|| {
+        (up != wanted || said.is_some_and(|said| said != LocalHealth::Healthy)).then(|| {
             format!(
                 "{up} of {wanted} resources of '{}' that run on every node are up on {node}: {said:?}",
                 entry.definition.name

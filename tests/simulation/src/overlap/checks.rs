@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pkgctl::engine::State;
-use pkgctl::engine::dependencies::{bases, priority};
-use pkgctl::engine::state::PackageEntry;
+use pkgctl::engine::model::state::PackageEntry;
+use pkgctl::engine::scheduling::dependencies::{bases, priority};
 use pkgctl::package::{Package, PackageName};
 
 use super::MACHINES;
@@ -45,13 +45,14 @@ pub fn bystanders(before: &State, after: &State, operations: &[Operation]) -> Re
 
 fn can_be_displaced(state: &State, entry: &PackageEntry) -> bool {
     let own = &entry.definition;
-    let competes =
-        |other: &Package| are_apart(own, other) || !(own.wishes.needs.is_empty() || other.wishes.needs.is_empty());
+    let competes = |other: &Package| {
+        are_apart(own, other) || !(own.constraints.needs.is_empty() || other.constraints.needs.is_empty())
+    };
     state.packages.values().any(|other| priority(state, other) > priority(state, entry) && competes(&other.definition))
 }
 
 fn are_apart(one: &Package, other: &Package) -> bool {
-    one.wishes.apart_from.contains(&other.name) || other.wishes.apart_from.contains(&one.name)
+    one.constraints.apart_from.contains(&other.name) || other.constraints.apart_from.contains(&one.name)
 }
 
 /// No bad update remains.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use pkgctl::engine::maintenance::Scope;
+use pkgctl::engine::scheduling::maintenance::Scope;
 use pkgctl::engine::{Command, Level, Reply, State};
 use pkgctl::package::{Package, PackageName};
 use test_support::Random;
@@ -107,7 +107,7 @@ impl Operator<'_> {
         for mut definition in self.definitions.clone() {
             let package = definition.name.clone();
             if self.world.has(Plant::IgnoresSeparation) {
-                definition.wishes.apart_from.clear();
+                definition.constraints.apart_from.clear();
             }
             if !state.packages.contains_key(&package) {
                 self.submit(Command::DefinePackage { definition, replaces: None }).await;

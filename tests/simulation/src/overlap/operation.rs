@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use pkgctl::engine::command::StopScope;
-use pkgctl::engine::dependencies::bases;
-use pkgctl::engine::maintenance::Scope;
-use pkgctl::engine::placement::{Barred, Obstacle, place};
-use pkgctl::engine::preflight::targets;
-use pkgctl::engine::state::{Desired, Eligibility, PackageEntry};
+use pkgctl::engine::model::command::StopScope;
+use pkgctl::engine::model::state::{Desired, Eligibility, PackageEntry};
+use pkgctl::engine::scheduling::dependencies::bases;
+use pkgctl::engine::scheduling::maintenance::Scope;
+use pkgctl::engine::scheduling::placement::{ExcludedNodes, Obstacle, place};
+use pkgctl::engine::scheduling::preflight::targets;
 use pkgctl::engine::{Command, State};
 use pkgctl::package::{NodeName, On, Package, PackageName};
 use test_support::Random;
@@ -151,7 +151,7 @@ impl Operator<'_> {
     async fn drain(&self, node: NodeName, force: bool) -> Option<()> {
         self.submit(Command::DrainNode { node: node.clone(), until: None }).await;
         let force = force || self.world.has(Plant::DrainsTooMuch);
-        for definition in self.definitions.iter().filter(|definition| force && definition.wishes.with.is_empty()) {
+        for definition in self.definitions.iter().filter(|definition| force && definition.constraints.with.is_empty()) {
             let state = self.state().await.ok()?;
             let Some(entry) = state.packages.get(&definition.name) else { continue };
             let is_there = entry.owner.as_ref().is_some_and(|owner| state.node_named(&node) == Some(owner.node));
@@ -175,7 +175,7 @@ fn is_kept_down(state: &State, entry: &PackageEntry) -> bool {
             || !state.capacities.is_empty()
             || !state.maintenance.nodes.is_empty()
             || state.sessions.len() < MACHINES;
-        let has_no_place = is_restricted && place(state, one, &Barred::default()).candidates.is_empty();
+        let has_no_place = is_restricted && place(state, one, &ExcludedNodes::default()).candidates.is_empty();
         let is_waiting = one.owner.is_none() && (has_no_place || state.maintenance.of(name).is_some());
         one.desired == Desired::Halted || one.failing_since.is_some() || is_waiting
     })
@@ -186,15 +186,18 @@ fn switchover(state: &State, entry: &PackageEntry, to: Option<&NodeName>, force:
     let owner = entry.owner.as_ref()?;
     let package = entry.definition.name.clone();
     let why = "an operator moves it".into();
-    let placement =
-        if force { place(state, entry, &Barred::default()) } else { targets(state, entry, &Barred::default()) };
+    let placement = if force {
+        place(state, entry, &ExcludedNodes::default())
+    } else {
+        targets(state, entry, &ExcludedNodes::default())
+    };
     let mut candidates = placement.candidates.iter().filter(|it| to.is_none_or(|to| *to == it.name));
     if let Some(target) = candidates.find(|it| it.node != owner.node) {
         return Some(Command::MovePackage { package, token: owner.token, to: target.node, why });
     }
     let ruled = placement.ruled_out.iter().find(|ruled| force && to == Some(&ruled.name))?;
     let Obstacle::Apart { other } = &ruled.obstacle else { return None };
-    let priority = |entry| pkgctl::engine::dependencies::priority(state, entry);
+    let priority = |entry| pkgctl::engine::scheduling::dependencies::priority(state, entry);
     let victim = state.packages.get(other).filter(|victim| priority(victim) < priority(entry))?;
     let displaced = vec![(other.clone(), victim.owner.as_ref()?.token)];
     Some(Command::MoveDisplacing { package, token: owner.token, to: state.node_named(&ruled.name)?, why, displaced })

@@ -17,11 +17,11 @@ pub fn draw(chance: &mut Random) -> Result<Vec<Package>, String> {
         nodes.rotate_left(chance.index(MACHINES));
         let mut text = format!("name = 'p{number}'\nnodes = {nodes:?}\npriority = {}\n", chance.below(2));
         let other = (number > 1).then(|| &all[chance.index(number - 1)]);
-        let may_separate = all.iter().filter(|one| !one.wishes.apart_from.is_empty()).count() < MACHINES - 1;
+        let may_separate = all.iter().filter(|one| !one.constraints.apart_from.is_empty()).count() < MACHINES - 1;
         match (chance.below(6), other) {
             (0 | 1, Some(other)) => text += &format!("with = ['{}']\n", other.name),
             (2, Some(other)) => text += &format!("after = ['{}']\n", other.name),
-            (3 | 4, Some(other)) if may_separate && other.wishes.with.is_empty() => {
+            (3 | 4, Some(other)) if may_separate && other.constraints.with.is_empty() => {
                 text += &format!("apart_from = ['{}']\n", other.name);
             }
             _ => {}

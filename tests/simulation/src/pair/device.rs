@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use openraft::AsyncRuntime;
-use pkgctl::engine::fence::call::{CODE_OFF, FenceSaid};
+use pkgctl::engine::membership::fence::call::{CODE_OFF, CommandOutcome};
 
 use super::MEMBERS;
 use crate::machine::Machine;
@@ -76,10 +76,10 @@ pub async fn probe(world: &World, from: &Machine, to: &Machine) -> bool {
 }
 
 /// Runs a fence agent. The device executes the command even if the caller has timed out or died.
-pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> FenceSaid {
+pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> CommandOutcome {
     let option = |key: &str| input.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
     let target = world.machines().iter().find(|machine| machine.name.as_str() == option("nodename="));
-    let Some(target) = target.cloned() else { return FenceSaid::Absent };
+    let Some(target) = target.cloned() else { return CommandOutcome::Absent };
     let action = option("action=").to_owned();
     let connected = async {
         while world.devices.is_unreachable.load(Ordering::Relaxed) {
@@ -87,7 +87,7 @@ pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> Fen
         }
     };
     if HostRt::timeout(within, connected).await.is_err() {
-        return FenceSaid::Failed { why: "cannot connect".to_owned() };
+        return CommandOutcome::Failed { why: "cannot connect".to_owned() };
     }
     let mut request_delay = world.pause(20_000, 600_000);
     let mut response_delay = world.pause(1_000, 100_000);
@@ -96,7 +96,7 @@ pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> Fen
     }
     if world.devices.is_unreliable.load(Ordering::Relaxed) {
         match world.draw(0, 7) {
-            0 => return FenceSaid::Ran { code: 1, output: "connection refused".to_owned() },
+            0 => return CommandOutcome::Ran { code: 1, output: "connection refused".to_owned() },
             1 => request_delay += within + world.pause(0, 8_000_000),
             2 => request_delay += world.pause(0, 6_000_000),
             3 | 4 => response_delay += world.pause(0, 6_000_000),
@@ -114,8 +114,8 @@ pub async fn run_agent(world: &Arc<World>, input: &str, within: Duration) -> Fen
         let _ = reply.send(code);
     });
     match HostRt::timeout(within, response).await {
-        Ok(Ok(code)) => FenceSaid::Ran { code, output: String::new() },
-        Ok(Err(_)) | Err(_) => FenceSaid::Failed { why: "timed out".to_owned() },
+        Ok(Ok(code)) => CommandOutcome::Ran { code, output: String::new() },
+        Ok(Err(_)) | Err(_) => CommandOutcome::Failed { why: "timed out".to_owned() },
     }
 }
 

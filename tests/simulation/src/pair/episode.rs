@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use pkgctl::api::backend::BackendError;
 use pkgctl::engine::LogIndex;
-use pkgctl::engine::fence::FenceAction;
-use pkgctl::engine::state::{Desired, PackageEntry};
+use pkgctl::engine::membership::fence::FenceAction;
+use pkgctl::engine::model::state::{Desired, PackageEntry};
 use pkgctl::package::{Millis, On};
 
 use super::operator::{self, state_of};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pkgctl::engine::Command;
-use pkgctl::engine::state::PackageEntry;
+use pkgctl::engine::model::state::PackageEntry;
 use pkgctl::keeper::core::Input;
 
 use super::episode::Setting;

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use pkgctl::engine::fence::{FenceAction, FenceDevice};
-use pkgctl::engine::two_node::FencingChoices;
+use pkgctl::engine::membership::fence::{FenceAction, FenceDevice};
+use pkgctl::engine::membership::two_node::FencingChoices;
 use pkgctl::engine::{Command, Level, LogIndex, Reply};
 use pkgctl::package::{Millis, PackageName};
 use test_support::Random;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pkgctl::api::backend::{Backend, BackendError};
-use pkgctl::engine::state::PackageEntry;
+use pkgctl::engine::model::state::PackageEntry;
 use pkgctl::engine::{Command, LogIndex, Reply, State};
 
 use super::wait_for;
@@ -66,7 +66,7 @@ pub async fn stop_units(world: &Arc<World>, machine: &Arc<Machine>, is_keeper_fi
         machine.terminate_keeper();
         sleep(world.pause(0, 200_000)).await;
     }
-    let leave = Command::SayEnding { session, ends: true, stops: true };
+    let leave = Command::ReportShutdown { session, ends: true, stops: true };
     if members::submit(world, leave.clone(), "operator").await.is_none() {
         members::submit(world, leave, "operator").await;
     }

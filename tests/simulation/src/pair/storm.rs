@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::Command;
-use pkgctl::engine::two_node::FencingChoices;
+use pkgctl::engine::membership::two_node::FencingChoices;
 use pkgctl::package::Millis;
 
 use super::{MEMBERS, operator};

@@ -16,8 +16,8 @@ pub mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pkgctl::engine::model::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::replication::SyncState;
-use pkgctl::engine::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::{Command, Level, State};
 use pkgctl::package::{Package, PackageName, parse};
 

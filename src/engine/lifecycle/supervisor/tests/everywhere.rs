@@ -10,7 +10,7 @@ fn definition() -> Arc<Package> {
 }
 
 fn duty(definition: &Arc<Package>) -> Duty {
-    Duty::Own { token: Token::NONE, session: SessionId::NONE, definition: definition.clone(), hands_off: false }
+    Duty::Own { token: Token::NONE, session: SessionId::NONE, definition: definition.clone(), is_in_maintenance: false }
 }
 
 fn no_duty(definition: &Arc<Package>) -> Duty {

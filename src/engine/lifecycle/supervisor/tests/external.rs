@@ -1,7 +1,7 @@
 //! Starts and stops of a unit that pkgctl did not request.
 
 use super::super::external::{UPGRADE_GRACE, UPGRADE_WAIT_MAX};
-use super::super::{Finding, UnitActivity, UnitCheck};
+use super::super::{CheckResult, UnitActivity, UnitCheck};
 use super::*;
 use crate::package::parse;
 
@@ -14,12 +14,12 @@ fn unit() -> Arc<Package> {
     Arc::new(parse("p", text).unwrap())
 }
 
-fn unknown() -> Finding {
-    Finding::Unknown { why: "not run".into() }
+fn unknown() -> CheckResult {
+    CheckResult::Unknown { why: "not run".into() }
 }
 
-fn ill() -> Finding {
-    Finding::Ill { why: "nothing listens".into() }
+fn ill() -> CheckResult {
+    CheckResult::Unhealthy { why: "nothing listens".into() }
 }
 
 /// The supervisor of one unit. A second passes before each check.
@@ -33,7 +33,7 @@ impl Host {
         let mut host = Self { bench: Bench::new(own(&unit())), seconds: 0 };
         assert_eq!(host.bench.due(), "start db");
         host.bench.done();
-        host.check(Finding::Well, None);
+        host.check(CheckResult::Healthy, None);
         assert_eq!(host.bench.due(), "nothing");
         assert_eq!(host.bench.last_note(), "running");
         host
@@ -44,7 +44,7 @@ impl Host {
         self.bench.now = self.bench.now + time;
     }
 
-    fn check(&mut self, finding: Finding, activity: Option<UnitActivity>) {
+    fn check(&mut self, finding: CheckResult, activity: Option<UnitActivity>) {
         self.pass(Duration::from_secs(1));
         assert_eq!(self.bench.due(), "check db");
         let check = UnitCheck { finding, began_us: self.seconds * 1_000_000, activity };
@@ -114,7 +114,7 @@ fn a_start_by_the_package_ends_the_wait_and_gets_the_start_timeout() {
     host.fail_started_at(second);
     host.fail_started_at(second);
     assert_eq!(host.bench.due(), "nothing");
-    host.check(Finding::Well, None);
+    host.check(CheckResult::Healthy, None);
     assert_eq!(host.bench.last_note(), "db (db.service) is running again");
 }
 
@@ -133,7 +133,12 @@ fn a_move_ends_the_wait_and_maintenance_outlasts_it() {
     assert_eq!(host.bench.settle(), ["stop db", "release"]);
 
     let mut host = Host::upgrading();
-    host.bench.give(Input::Duty(Duty::Own { token: TOKEN, session: SESSION, definition: unit(), hands_off: true }));
+    host.bench.give(Input::Duty(Duty::Own {
+        token: TOKEN,
+        session: SESSION,
+        definition: unit(),
+        is_in_maintenance: true,
+    }));
     host.check(unknown(), Some(UnitActivity::Stopped));
     assert_eq!(host.bench.due(), "nothing");
     host.bench.give(Input::Duty(own(&unit())));
@@ -144,7 +149,7 @@ fn a_move_ends_the_wait_and_maintenance_outlasts_it() {
 fn a_restarted_agent_resumes_the_wait() {
     let mut host = Host { bench: Bench::new(own(&unit())), seconds: 0 };
     host.bench.give(Input::Adopt { token: TOKEN, up: BTreeSet::from([name("db")]), said: Some(Phase::Running) });
-    host.check(Finding::Gone { why: "inactive".into() }, Some(UPGRADING));
+    host.check(CheckResult::Gone { why: "inactive".into() }, Some(UPGRADING));
     host.reopen();
     assert!(!host.has_failed());
 }

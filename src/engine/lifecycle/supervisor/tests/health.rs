@@ -1,14 +1,14 @@
 //! The effects of health check results.
 
-use super::super::Finding;
+use super::super::CheckResult;
 use super::*;
-use crate::engine::check_warning::CheckProblem;
-use crate::package::{Check, Question};
+use crate::engine::reporting::check_warning::CheckProblem;
+use crate::package::{Check, CheckMethod};
 
 /// The web server is checked every 10 s, and is unhealthy after three consecutive failures.
 fn checked(restarts: u32) -> Arc<Package> {
     let mut package = package(restarts).as_ref().clone();
-    let question = Question::Tcp("127.0.0.1:80".parse().unwrap());
+    let question = CheckMethod::Tcp("127.0.0.1:80".parse().unwrap());
     let every = Millis::from_secs(10);
     let timeout = Millis::from_secs(5);
     package.resources[1].check = Some(Check { question, every, timeout, failures: 3 });
@@ -19,13 +19,13 @@ fn checked(restarts: u32) -> Arc<Package> {
 
 impl Bench {
     /// Completes the check that is due with `finding`.
-    fn complete_check(&mut self, finding: Finding) {
+    fn complete_check(&mut self, finding: CheckResult) {
         assert_eq!(self.due(), "check web");
         self.give(Input::Checked { resource: name("web"), token: TOKEN, finding });
     }
 
     fn fail_check(&mut self) {
-        self.complete_check(Finding::Ill { why: "nothing listens".into() });
+        self.complete_check(CheckResult::Unhealthy { why: "nothing listens".into() });
     }
 
     /// Advances the clock to the next wake-up, and returns the elapsed time.
@@ -43,7 +43,7 @@ impl Bench {
         bench.opened();
         assert_eq!(bench.due(), "start web");
         bench.done();
-        bench.complete_check(Finding::Well);
+        bench.complete_check(CheckResult::Healthy);
         assert_eq!(bench.settle(), ["start front"]);
         bench.stays();
         assert_eq!(bench.last_phase(), Some(Phase::Running));
@@ -66,7 +66,7 @@ fn later_resources_wait_until_the_first_check_passes() {
     }
     assert_eq!(waits, [50, 100, 200, 400]);
     assert!(bench.last_note().contains("web (/bin/true) has started but is not healthy yet: nothing listens"));
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     assert_eq!(bench.settle(), ["start front"]);
 }
 
@@ -96,7 +96,11 @@ fn a_start_whose_first_check_does_not_pass_in_time_has_failed() {
 #[test]
 fn only_consecutive_failures_cause_a_restart_in_place() {
     let mut bench = Bench::healthy(3);
-    for finding in [Finding::Ill { why: "late".into() }, Finding::Ill { why: "late".into() }, Finding::Well] {
+    for finding in [
+        CheckResult::Unhealthy { why: "late".into() },
+        CheckResult::Unhealthy { why: "late".into() },
+        CheckResult::Healthy,
+    ] {
         bench.next();
         bench.complete_check(finding);
         assert_eq!(bench.due(), "nothing");
@@ -114,7 +118,7 @@ fn only_consecutive_failures_cause_a_restart_in_place() {
     bench.done();
     assert_eq!(bench.due(), "start web");
     bench.done();
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     assert_eq!(bench.settle(), Vec::<String>::new());
 }
 
@@ -126,11 +130,11 @@ fn problems(bench: &Bench) -> Vec<CheckProblem> {
 fn an_inconclusive_check_is_repeated_and_is_a_warning_after_three_intervals() {
     let mut bench = Bench::healthy(3);
     bench.next();
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     let overdue_at = bench.now + Duration::from_secs(30);
     bench.next();
     while bench.now < overdue_at {
-        bench.complete_check(Finding::Unknown { why: "no token".into() });
+        bench.complete_check(CheckResult::Unknown { why: "no token".into() });
         assert_eq!(bench.due(), "nothing");
         assert_eq!(problems(&bench), []);
         assert_eq!(bench.supervisor.check_warnings_change_at(bench.now), Some(overdue_at));
@@ -138,7 +142,7 @@ fn an_inconclusive_check_is_repeated_and_is_a_warning_after_three_intervals() {
     }
     assert_eq!(problems(&bench), [CheckProblem::Overdue]);
     assert_eq!(bench.supervisor.check_warnings(bench.now)[0].why, "no token");
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     assert_eq!(problems(&bench), []);
 }
 
@@ -165,7 +169,7 @@ fn failed_checks_are_counted_in_a_warning_until_one_passes_or_the_resource_is_un
         if is_last_run {
             bench.fail_check();
         } else {
-            bench.complete_check(Finding::Well);
+            bench.complete_check(CheckResult::Healthy);
         }
         assert_eq!(problems(&bench), []);
     }
@@ -177,7 +181,7 @@ fn an_alternating_check_has_one_lasting_warning() {
     let mut bench = Bench::healthy(3);
     let mut reports = Vec::new();
     for round in 0..50 {
-        for finding in [Finding::Ill { why: format!("error {round}") }, Finding::Well] {
+        for finding in [CheckResult::Unhealthy { why: format!("error {round}") }, CheckResult::Healthy] {
             bench.next();
             bench.complete_check(finding);
             reports.push(bench.supervisor.check_warnings(bench.now));
@@ -209,7 +213,11 @@ fn checks_have_no_effect_once_the_package_is_stopping() {
     assert_eq!(bench.due(), "check web");
     bench.give(Input::Duty(yielding(&checked(3))));
     assert_eq!(bench.due(), "stop front");
-    bench.give(Input::Checked { resource: name("web"), token: TOKEN, finding: Finding::Ill { why: "late".into() } });
+    bench.give(Input::Checked {
+        resource: name("web"),
+        token: TOKEN,
+        finding: CheckResult::Unhealthy { why: "late".into() },
+    });
     bench.done();
     assert_eq!(bench.settle(), ["stop web", "stop ip", "release"]);
 }
@@ -232,7 +240,7 @@ fn removing_a_check_ends_the_wait_for_it() {
 fn a_resource_that_is_not_running_is_restarted_after_one_check() {
     let mut bench = Bench::healthy(3);
     bench.next();
-    bench.complete_check(Finding::Gone { why: "it is not running".into() });
+    bench.complete_check(CheckResult::Gone { why: "it is not running".into() });
     assert_eq!(bench.due(), "stop web");
     let said = bench.supervisor.reports().pop().unwrap();
     assert!(
@@ -253,7 +261,7 @@ fn an_adopted_starting_resource_must_still_pass_its_first_check() {
         assert_eq!(bench.due(), "nothing", "it may take its time, and front relies on it");
         bench.next();
     }
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     assert_eq!(bench.settle(), ["start front"]);
 
     let mut ran = Bench::new(own(&checked(3)));
@@ -272,14 +280,19 @@ fn an_unhealthy_resource_is_reported_as_failed_during_maintenance_and_restarted_
             bench.fail_check();
         }
     };
-    bench.give(Input::Duty(Duty::Own { token: TOKEN, session: SESSION, definition: checked(3), hands_off: true }));
+    bench.give(Input::Duty(Duty::Own {
+        token: TOKEN,
+        session: SESSION,
+        definition: checked(3),
+        is_in_maintenance: true,
+    }));
     fail(&mut bench, 2);
     assert_eq!(reported(&bench), ResourceState::Up);
     fail(&mut bench, 1);
     assert_eq!((reported(&bench), bench.due().as_str()), (ResourceState::Failed, "nothing"));
 
     bench.next();
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     assert_eq!(reported(&bench), ResourceState::Up);
     assert!(bench.last_note().ends_with("is healthy again"));
 
@@ -298,10 +311,10 @@ fn a_copy_that_is_refused_after_a_restart_is_released_with_the_cause_of_the_rest
     let mut bench = Bench::new(own(&Arc::new(package)));
     assert_eq!(bench.due(), "start web");
     bench.done();
-    bench.complete_check(Finding::Well);
+    bench.complete_check(CheckResult::Healthy);
     bench.stays();
     bench.next();
-    bench.complete_check(Finding::Gone { why: "too many clients".into() });
+    bench.complete_check(CheckResult::Gone { why: "too many clients".into() });
     assert_eq!(bench.due(), "stop web");
     bench.done();
     assert_eq!(bench.due(), "start web");

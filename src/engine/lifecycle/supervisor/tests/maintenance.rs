@@ -3,7 +3,7 @@
 use super::*;
 
 fn left_alone(definition: &Arc<Package>) -> Duty {
-    Duty::Own { token: TOKEN, session: SESSION, definition: definition.clone(), hands_off: true }
+    Duty::Own { token: TOKEN, session: SESSION, definition: definition.clone(), is_in_maintenance: true }
 }
 
 #[test]

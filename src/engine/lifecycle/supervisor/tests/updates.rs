@@ -3,7 +3,7 @@
 use super::super::update::SWITCHOVER_WITHIN;
 use super::*;
 use crate::engine::LogIndex;
-use crate::engine::rollout::{Stage, Wait};
+use crate::engine::lifecycle::rollout::{Stage, Wait};
 
 fn running() -> Bench {
     let mut bench = Bench::new(own(&package(3)));

@@ -1,12 +1,12 @@
 //! Explains to the operator why a package was assigned to a node. Nothing here affects the choice.
 
 use crate::engine::WallMillis;
-use crate::engine::placement::failure_order::RecentFailures;
-use crate::engine::placement::readiness::verdict;
-use crate::engine::placement::{Candidate, Placement};
-use crate::engine::reason::Reason;
+use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
-use crate::engine::state::{PackageEntry, State};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::placement::failure_order::RecentFailures;
+use crate::engine::scheduling::placement::readiness::verdict;
+use crate::engine::scheduling::placement::{Candidate, Placement};
 use crate::package::{NodeName, Preference};
 
 /// Why `best`, the first candidate of `placement`, receives the package.
@@ -18,7 +18,7 @@ pub(super) fn reason(
     now: WallMillis,
 ) -> Reason {
     let node = best.name.clone();
-    if let Some(base) = entry.definition.wishes.with.first() {
+    if let Some(base) = entry.definition.constraints.with.first() {
         return Reason::Follows { node, with: base.clone() };
     }
     let exception = last_primary(state, entry, best)
@@ -28,7 +28,7 @@ pub(super) fn reason(
     if let Some(why) = exception {
         return why.into();
     }
-    match entry.definition.wishes.placement {
+    match entry.definition.constraints.placement {
         placement @ (Preference::Fewest | Preference::Free) => Reason::Wished { node, placement },
         Preference::Listed if entry.definition.nodes.first() == Some(&node) => Reason::Preferred { node },
         Preference::Listed => Reason::FirstEligible { node },
@@ -74,7 +74,7 @@ fn turn_after_failures(
 /// Explains the best candidate if another one is listed earlier, and nothing else explains the choice.
 fn passed_over(state: &State, entry: &PackageEntry, placement: &Placement, best: &Candidate) -> Option<String> {
     let first = entry.definition.nodes.iter().find_map(|name| candidate(placement, name))?;
-    if first == best || entry.definition.wishes.placement != Preference::Listed {
+    if first == best || entry.definition.constraints.placement != Preference::Listed {
         return None;
     }
     if state.origin(entry).is_some_and(|(origin, _)| origin == best.node) {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::engine::NodeId;
-use crate::engine::dependencies::companions;
-use crate::engine::everywhere::{LocalHealth, awaits_update, condition, is_in_transition};
-use crate::engine::marker::Marker;
-use crate::engine::occupancy::Load;
-use crate::engine::placement::{Obstacle, no_link, no_ping, stays, unreached};
-use crate::engine::planner::Draft;
-use crate::engine::reason::Reason;
-use crate::engine::state::{Eligibility, PackageEntry, State};
+use crate::engine::lifecycle::everywhere::{LocalHealth, awaits_update, condition, is_in_transition};
+use crate::engine::model::state::{Eligibility, PackageEntry, State};
+use crate::engine::reporting::marker::Marker;
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::companions;
+use crate::engine::scheduling::occupancy::Load;
+use crate::engine::scheduling::placement::{Obstacle, cannot_serve, no_link, no_ping, stays};
+use crate::engine::scheduling::planner::Draft;
 use crate::package::{NodeName, PackageName};
 
 /// Why a package has to leave its owner. If several apply, the first one counts.
@@ -65,7 +65,7 @@ pub(super) fn crowded_packages<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageNam
             continue;
         }
         let load = loads.entry(owner.node).or_default();
-        match load.bears(entry, draft.state.capacities.get(&owner.node)) {
+        match load.has_capacity_for(entry, draft.state.capacities.get(&owner.node)) {
             Ok(()) => load.put(entry),
             Err(obstacle) => {
                 crowded.insert(name, obstacle);
@@ -78,8 +78,8 @@ pub(super) fn crowded_packages<'s>(draft: &Draft<'s>) -> BTreeMap<&'s PackageNam
 /// Why the package has to leave for the sake of its own clients.
 fn package_unreachable(state: &State, entry: &PackageEntry, owner: NodeId) -> Option<String> {
     // An update moves a package away before it restarts every-node resources, but not when it only adds them.
-    let is_adding_resources = condition(entry, owner) == Some(LocalHealth::Coming)
-        && state.rollout_progress(&entry.definition.name).is_some();
+    let is_adding_resources =
+        condition(entry, owner) == Some(LocalHealth::Starting) && state.rollout_progress(entry.name()).is_some();
     if is_adding_resources {
         return network_fault(state, entry, owner);
     }
@@ -107,7 +107,7 @@ fn network_fault(state: &State, entry: &PackageEntry, node: NodeId) -> Option<St
 
 /// Whatever keeps `node` from serving clients. If that is only an update or a restart, the text marks the move as planned.
 fn any_fault(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
-    let why = unreached(state, entry, node)?;
+    let why = cannot_serve(state, entry, node)?;
     let is_restarting = awaits_update(state, entry, node) && is_in_transition(state, entry, node);
     if is_restarting && network_fault(state, entry, node).is_none() {
         return Some(Marker::PlannedRestart.to_string());

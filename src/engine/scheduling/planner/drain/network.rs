@@ -1,11 +1,11 @@
 //! Tells a fault of one node's network, which a move repairs, from a fault that all nodes share.
 
-use crate::engine::dependencies::companions;
-use crate::engine::placement::{no_link, no_ping};
-use crate::engine::planner::Draft;
-use crate::engine::reason::Reason;
-use crate::engine::retry::is_over;
-use crate::engine::state::{PackageEntry, State};
+use crate::engine::model::state::{PackageEntry, State};
+use crate::engine::reporting::reason::Reason;
+use crate::engine::scheduling::dependencies::companions;
+use crate::engine::scheduling::placement::{no_link, no_ping};
+use crate::engine::scheduling::planner::Draft;
+use crate::engine::scheduling::retry::is_over;
 use crate::engine::{NodeId, WallMillis};
 use crate::package::{Millis, NodeName};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::Command;
-use pkgctl::engine::command::StopScope;
+use pkgctl::engine::model::command::StopScope;
 
 use super::PlotError;
 use super::roles::{

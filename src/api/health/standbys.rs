@@ -4,11 +4,11 @@ use super::abridge::name_list;
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::State;
-use crate::engine::dependencies::companions;
-use crate::engine::occupancy::Occupancy;
-use crate::engine::placement::{Barred, Obstacle, place_among};
-use crate::engine::planner::displacement;
-use crate::engine::state::{Desired, Eligibility, PackageEntry};
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
+use crate::engine::scheduling::dependencies::companions;
+use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place_among};
+use crate::engine::scheduling::planner::displacement;
 use crate::package::PackageName;
 
 /// One finding for each package, and one line for all.
@@ -44,13 +44,13 @@ pub(super) fn add_without_tolerance(state: &State, local: &Local, all: &mut Vec<
 fn no_standby<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
-    barred: &Barred,
+    barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
 ) -> Option<Finding> {
-    let name = &entry.definition.name;
+    let name = entry.name();
     let owner = entry.owner.as_ref()?;
     // A package that lists one node has no standby by design. A colocated package shares the standby of its base.
-    if entry.definition.nodes.len() < 2 || !entry.definition.wishes.with.is_empty() {
+    if entry.definition.nodes.len() < 2 || !entry.definition.constraints.with.is_empty() {
         return None;
     }
     let mut placement = place_among(state, entry, barred, occupancy).answered_only();
@@ -68,14 +68,14 @@ fn no_standby<'s>(
     };
     // The packages that must run with it cannot fail over either.
     let companions = companions(state, entry);
-    Some(finding.packages([name]).packages(companions.iter().map(|companion| &companion.definition.name)))
+    Some(finding.packages([name]).packages(companions.iter().map(|companion| companion.name())))
 }
 
 /// Listed nodes that `stop` has disabled, or that `run` has not enabled. Nothing but `run` ends either.
 pub(super) fn disabled_nodes(state: &State) -> Vec<Finding> {
     let mut all = Vec::new();
     for entry in wanted(state) {
-        let name = &entry.definition.name;
+        let name = entry.name();
         for (node, eligibility) in entry.eligibility.iter().filter(|(node, _)| state.node_named(node).is_some()) {
             let cause = match eligibility {
                 Eligibility::Withdrawn { since, by } => {

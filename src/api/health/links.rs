@@ -9,9 +9,9 @@ use super::voters::present;
 use super::{Inputs, names};
 use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::networks::{LinkState, LinkStatus, Networks};
-use crate::engine::links::{LINKS_MAX, LinkReport, Obstacle, Path, PathState, Retention};
-use crate::engine::notice::Severity;
-use crate::engine::state::Node;
+use crate::engine::model::state::Node;
+use crate::engine::network::links::{LINKS_MAX, LinkReport, Obstacle, Path, PathState, Retention};
+use crate::engine::reporting::notice::Severity;
 use crate::engine::{Feature, NodeId, State};
 
 const WAIT: &str = "wait a few seconds; the change needs quorum";
@@ -20,7 +20,7 @@ const WAIT: &str = "wait a few seconds; the change needs quorum";
 type Explanation = (String, String);
 
 /// `None` if no member has links.
-pub(in crate::api::routes) fn networks(state: &State, inputs: &Inputs) -> Option<Networks> {
+pub(in crate::api) fn networks(state: &State, inputs: &Inputs) -> Option<Networks> {
     let links: Vec<LinkStatus> = state.nodes.iter().flat_map(|(id, node)| links_of(state, inputs, *id, node)).collect();
     if links.is_empty() {
         return None;

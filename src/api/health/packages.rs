@@ -9,13 +9,13 @@ use super::abridge::{abridge, name_list};
 use super::{names, standbys};
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind, Subject};
-use crate::engine::interfaces::contested_sentence;
-use crate::engine::notice::Severity;
-use crate::engine::outage::{Outage, present_cause};
+use crate::engine::membership::tolerance::Tolerance;
+use crate::engine::model::state::{Desired, Ownership, PackageEntry, State};
+use crate::engine::network::interfaces::contested_sentence;
 use crate::engine::replication::{Group, ReplicaView, replicas};
-use crate::engine::state::{Desired, Ownership, PackageEntry, State};
-use crate::engine::tolerance::Tolerance;
-use crate::engine::view::unserved;
+use crate::engine::reporting::notice::Severity;
+use crate::engine::reporting::outage::{Outage, present_cause};
+use crate::engine::reporting::view::unserved;
 use crate::engine::{Feature, NodeId};
 use crate::package::{PackageName, addresses};
 
@@ -64,7 +64,7 @@ fn manual_failover(state: &State, entry: &PackageEntry) -> Option<Finding> {
     }
     let storage = state.unprotected_storage(entry)?;
     let members = package.nodes.iter().filter_map(|name| state.node_named(name));
-    let lacking: Vec<NodeId> = members.filter(|node| !state.fence_devices.contains_key(node)).collect();
+    let lacking: Vec<NodeId> = members.filter(|node| !state.has_fence_device(*node)).collect();
     if lacking.is_empty() {
         return None;
     }
@@ -156,7 +156,7 @@ fn add_outages(state: &State, local: &Local, all: &mut Vec<Finding>) {
 
 /// Why shutting a node down would cost quorum or block commits. Other drained nodes count as down, because they may be about to
 /// reboot.
-pub(in crate::api::routes) fn shutdown_risk(state: &State, tolerance: &Tolerance, node: NodeId) -> Option<String> {
+pub(in crate::api) fn shutdown_risk(state: &State, tolerance: &Tolerance, node: NodeId) -> Option<String> {
     let drained = || state.drained.keys().filter(|other| **other != node);
     let others: String =
         drained().map(|id| format!("; {} is drained and counts as down", state.name_of(*id))).collect();
@@ -182,7 +182,7 @@ fn failed_hooks(state: &State) -> Vec<Finding> {
     for (name, entry) in &state.packages {
         for (failure, resource) in state.hook_failures(entry) {
             let id = failure.result.node;
-            let is_owner = entry.owner.as_ref().is_some_and(|owner| owner.node == id);
+            let is_owner = entry.is_owned_by(id);
             let is_problem = failure.is_current && !resource.is_harmless();
             if is_owner && is_problem {
                 continue;

@@ -59,7 +59,7 @@ pub(super) fn findings(state: &State, Inputs { raft, local, facts, .. }: &Inputs
     };
     let mut waiting = if is_peer_up { Vec::new() } else { waiting_writes(state, peer) };
     if !is_peer_up && !state.is_idle(peer) && !facts.spares_peer {
-        let owned = state.packages.iter().filter(|(_, it)| it.owner.as_ref().is_some_and(|owner| owner.node == peer));
+        let owned = state.packages.iter().filter(|(_, it)| it.is_owned_by(peer));
         let finding = Finding::new(FindingKind::Degraded, format!("the packages of {name} may be down"));
         waiting.push(finding.packages(owned.map(|(package, _)| package)));
     }
@@ -68,7 +68,7 @@ pub(super) fn findings(state: &State, Inputs { raft, local, facts, .. }: &Inputs
 
 /// Concerns a healthy pair whose takeover needs an operator.
 fn manual_takeover(state: &State) -> Option<Finding> {
-    let (kind, cause) = match state.nodes.iter().find(|(id, _)| !state.fence_devices.contains_key(id)) {
+    let (kind, cause) = match state.nodes.iter().find(|(id, _)| !state.has_fence_device(**id)) {
         _ if state.two_node.fence_delay.is_none() => {
             (FindingKind::ManualTakeover, "automatic fencing is off".to_owned())
         }
@@ -121,7 +121,7 @@ fn waiting_writes(state: &State, peer: NodeId) -> Vec<Finding> {
             2.. => "until it returns, because of min_copies",
             _ => "until it returns, is fenced or is confirmed off",
         };
-        let package = &group.entry.definition.name;
+        let package = group.entry.name();
         Some(
             Finding::new(FindingKind::Degraded, format!("writes to '{package}' wait for {name} {until}"))
                 .packages([package]),

@@ -4,9 +4,9 @@ use itertools::Itertools;
 
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::State;
-use crate::engine::placement::{Barred, place};
-use crate::engine::recovery::{PastFailure, RestartCount};
-use crate::engine::state::{Desired, PackageEntry};
+use crate::engine::model::state::{Desired, PackageEntry};
+use crate::engine::reporting::recovery::{PastFailure, RestartCount};
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
 use crate::package::NodeName;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
@@ -19,9 +19,9 @@ pub(super) fn findings(state: &State) -> Vec<Finding> {
 }
 
 /// The recent restarts in place on the owner.
-pub(in crate::api::routes) fn restarts(state: &State, entry: &PackageEntry) -> Vec<Finding> {
+pub(in crate::api) fn restarts(state: &State, entry: &PackageEntry) -> Vec<Finding> {
     let (Some(owner), Some(report)) = (&entry.owner, state.restarts(entry)) else { return Vec::new() };
-    let name = &entry.definition.name;
+    let name = entry.name();
     let finding = |RestartCount { resource, recent, remaining }: &RestartCount| {
         let times = if *recent == 1 { "once".to_owned() } else { format!("{recent} times") };
         let left = match remaining {
@@ -50,7 +50,7 @@ fn failed_standbys(state: &State, entry: &PackageEntry) -> Option<Finding> {
     };
     let failed: Vec<&NodeName> = entry.definition.nodes.iter().filter(|it| *it != owner && is_suspect(it)).collect();
     let first = failed.first()?;
-    let name = &entry.definition.name;
+    let name = entry.name();
     let names = failed.iter().join(", ");
     let cause = format!("'{name}' has failed on {names}, and may fail there again after a failover");
     let remedy = format!(
@@ -58,7 +58,7 @@ fn failed_standbys(state: &State, entry: &PackageEntry) -> Option<Finding> {
          or reset the failure count with `pkgctl run {name}`"
     );
     let did_not_start = |node: &NodeName| state.past_failure(entry, node) == Some(PastFailure::StartFailed);
-    let candidates = place(state, entry, &Barred::default()).candidates;
+    let candidates = place(state, entry, &ExcludedNodes::default()).candidates;
     let has_alternative = candidates.iter().any(|to| to.name != *owner && !did_not_start(&to.name));
     let is_problem = !has_alternative && failed.iter().any(|node| did_not_start(node));
     let finding = Finding::new(FindingKind::FailedStandby, cause).without_warning().hint(remedy);

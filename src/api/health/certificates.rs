@@ -1,8 +1,8 @@
 //! Findings about the certificates of remote users that are about to expire.
 
 use crate::api::types::health::{Finding, FindingKind};
-use crate::engine::notice::Severity;
-use crate::engine::operator::{ClientName, Operator};
+use crate::engine::access::operator::{ClientName, Operator};
+use crate::engine::reporting::notice::Severity;
 use crate::engine::{State, WallMillis};
 
 const DAY_MS: u64 = 86_400_000;
@@ -35,7 +35,7 @@ fn expiring(state: &State, name: &ClientName, user: &Operator, now: WallMillis) 
 }
 
 /// Concerns a caller whose certificate is about to expire, and who has been issued a newer one.
-pub(in crate::api::routes) fn outdated_certificate(
+pub(in crate::api) fn outdated_certificate(
     state: &State,
     name: &ClientName,
     expires: WallMillis,
@@ -51,8 +51,8 @@ pub(in crate::api::routes) fn outdated_certificate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::credentials::UserKeys;
-    use crate::engine::operator::Grant;
+    use crate::engine::access::credentials::UserKeys;
+    use crate::engine::access::operator::Grant;
 
     fn day(number: u64) -> WallMillis {
         WallMillis(number * DAY_MS)

@@ -3,7 +3,7 @@
 use super::abridge::abridge;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::State;
-use crate::engine::check_warning::CheckProblem;
+use crate::engine::reporting::check_warning::CheckProblem;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
     let mut all = Vec::new();

@@ -5,9 +5,9 @@ use super::{Inputs, names};
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::keep_running::KeepRunning;
-use crate::engine::maintenance::{Directive, Scope};
-use crate::engine::notice::Lost;
-use crate::engine::state::Watchdog;
+use crate::engine::model::state::Watchdog;
+use crate::engine::reporting::notice::Lost;
+use crate::engine::scheduling::maintenance::{Directive, Scope};
 use crate::engine::{NodeId, State};
 
 /// The modes that affect the meaning of all other findings.
@@ -125,7 +125,7 @@ mod tests {
     use std::assert_matches;
 
     use super::*;
-    use crate::engine::state::Session;
+    use crate::engine::model::state::Session;
     use crate::engine::{Nonce, SessionId};
     use crate::package::Millis;
 

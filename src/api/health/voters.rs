@@ -8,16 +8,16 @@ use super::{Inputs, names, pair};
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind, restore_or_remove};
 use crate::engine::lease::majority;
-use crate::engine::tolerance::Tolerance;
+use crate::engine::membership::tolerance::Tolerance;
 use crate::engine::{NodeId, SessionId, State};
 use crate::package::Millis;
 use crate::raft::{PeerProgress, RaftStatus};
 
 /// An agent that is unresponsive for this long counts as stopped. A restart takes less time.
-pub(in crate::api::routes) const AGENT_GONE_AFTER: Millis = Millis(4000);
+pub(in crate::api) const AGENT_GONE_AFTER: Millis = Millis(4000);
 
 /// How many voters can fail at once.
-pub(in crate::api::routes) fn survives(state: &State, Inputs { local, raft, leader, .. }: &Inputs) -> usize {
+pub(in crate::api) fn survives(state: &State, Inputs { local, raft, leader, .. }: &Inputs) -> usize {
     let usable = usable_voters(state, local, leader.as_ref().unwrap_or(raft));
     if pair::tolerates_failure(state, raft, &usable) { 1 } else { Tolerance::of(state, usable).failures() }
 }
@@ -35,7 +35,7 @@ fn live_voters(state: &State, local: &Local) -> BTreeSet<NodeId> {
     state.raft_voters.intersection(&present(state, local)).copied().collect()
 }
 
-pub(in crate::api::routes) fn tolerance<'a>(state: &'a State, local: &Local, raft: &RaftStatus) -> Tolerance<'a> {
+pub(in crate::api) fn tolerance<'a>(state: &'a State, local: &Local, raft: &RaftStatus) -> Tolerance<'a> {
     Tolerance::of(state, usable_voters(state, local, raft))
 }
 
@@ -48,7 +48,7 @@ fn usable_voters(state: &State, local: &Local, raft: &RaftStatus) -> BTreeSet<No
 
 /// How long a peer's agent has been silent. If it has never answered this leader, the time counts from the previous leader's
 /// last message.
-pub(in crate::api::routes) fn silence(leader: &RaftStatus, peer: &PeerProgress) -> Option<Millis> {
+pub(in crate::api) fn silence(leader: &RaftStatus, peer: &PeerProgress) -> Option<Millis> {
     peer.heard.or(leader.leader_heard)
 }
 
@@ -216,7 +216,7 @@ pub(super) fn members(state: &State, Inputs { local, raft, leader, facts, stale,
         let remedy =
             format!("run `systemctl status pkgctl-agent` on {name}; if it runs, check the TCP port and the MTU");
         // Their health checks have no results meanwhile.
-        let owned = state.packages.iter().filter(|(_, it)| it.owner.as_ref().is_some_and(|owner| owner.node == id));
+        let owned = state.packages.iter().filter(|(_, it)| it.is_owned_by(id));
         Finding::new(FindingKind::Agent, cause)
             .aside(remedy)
             .packages(owned.map(|(package, _)| package))
@@ -237,7 +237,7 @@ pub(super) fn members(state: &State, Inputs { local, raft, leader, facts, stale,
 mod tests {
     use super::*;
     use crate::engine::Nonce;
-    use crate::engine::state::Session;
+    use crate::engine::model::state::Session;
     use crate::raft::Role;
 
     fn warnings(state: &State, local: &Local, answering: &BTreeSet<NodeId>) -> String {
