@@ -57,7 +57,10 @@ impl Script {
             ca_key: String::new(),
             datagram_keys: BTreeMap::new(),
         };
-        Self { state: State { cluster: Some(cluster), ..State::default() }, seen: Observations::default() }
+        Self {
+            state: State { cluster: Some(cluster), level: Level::PROGRAM, ..State::default() },
+            seen: Observations::default(),
+        }
     }
 
     fn id(&self, name: &str) -> NodeId {
