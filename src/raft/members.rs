@@ -16,6 +16,7 @@ use super::propose::{Committed, ProposeError};
 use super::record::{Member, Membership};
 use super::status::{RaftStatus, Role};
 use crate::engine::model::command::Entry;
+use crate::engine::{Command, Level, Reply};
 use crate::engine::{LogIndex, NodeId};
 
 /// A learner this close to the leader's log may become a voter: commits do not have to wait for it to catch up.
@@ -65,8 +66,9 @@ pub enum MembersError {
 }
 
 impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
-    /// Initializes a one-node cluster and proposes its first entry (`CreateCluster`). It is safe to repeat after a
-    /// crash; the entry is rejected if the cluster already exists.
+    /// Initializes a one-node cluster and proposes its first entry (`CreateCluster`), which sets level 1 as in old
+    /// logs. The next entry raises the level to this release's. It is safe to repeat after a crash; the first entry is rejected if
+    /// the cluster already exists.
     ///
     /// # Errors
     /// As for `submit`.
@@ -81,7 +83,13 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
             }
             Err(RaftError::Fatal(fatal)) => return Err(ProposeError::Fatal { why: self.fatal(&fatal) }),
         }
-        self.submit(entry, within).await
+        let raise =
+            Entry { wall: entry.wall, by: entry.by.clone(), command: Command::RaiseLevel { to: Level::PROGRAM } };
+        let created = self.submit(entry, within).await?;
+        if !matches!(created.reply, Reply::Rejected(_)) {
+            self.submit(raise, within).await?;
+        }
+        Ok(created)
     }
 
     /// Adds a non-voting member. Returns the entry's index once it is committed.

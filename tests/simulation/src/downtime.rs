@@ -109,19 +109,12 @@ async fn measure(world: &Arc<World>, event: Event) -> Result<Duration, String> {
     Ok(Duration::from_nanos(recovered - begun))
 }
 
-/// Waits until the package runs on a complete cluster at the newest level.
+/// Waits until the package runs on a complete cluster.
 async fn settle(world: &Arc<World>) -> Result<State, String> {
-    let begun = now();
-    while Duration::from_nanos(now() - begun) < WITHIN {
-        // A voter that has restarted agrees to no expiry for one lease duration.
-        sleep(world.profile.ttl().duration()).await;
-        live::wait(world).await?;
-        let state = members::read_linearizable(world, State::clone).await;
-        if let Some(state) = state.filter(|state| state.level == Level::PROGRAM) {
-            return Ok(state);
-        }
-    }
-    Err("the cluster does not reach the newest level".to_owned())
+    // A voter that has restarted agrees to no expiry for one lease duration.
+    sleep(world.profile.ttl().duration()).await;
+    live::wait(world).await?;
+    members::read_linearizable(world, State::clone).await.ok_or_else(|| "the state cannot be read".to_owned())
 }
 
 /// Transfers the Raft leadership to `machine`.

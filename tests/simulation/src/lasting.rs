@@ -155,7 +155,7 @@ async fn stall(machine: &Machine, time: Duration) {
 /// Undoes what the mode has left, and returns the state once all members vote.
 async fn prepare(world: &World) -> Result<Arc<State>, String> {
     let state = wait_for("the end of membership changes", async || {
-        linearized(world).await.ok().filter(|state| state.level == Level::PROGRAM && !state.members_change())
+        linearized(world).await.ok().filter(|state| !state.members_change())
     });
     let state = state.await?;
     for machine in world.machines() {

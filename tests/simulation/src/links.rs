@@ -82,7 +82,6 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     setup::set_up(world, Plan { members: size, packages: 1 }).await?;
     live::wait(world).await?;
     let cluster = Cluster { world, machines: &world.machines()[..size] };
-    cluster.until("the level is raised", |state| state.level == Level::PROGRAM).await?;
     if size == 2 {
         setup::submit(world, Command::SetTwoNode { on: true, fence_delay: None, choices: FencingChoices::default() })
             .await?;

@@ -41,9 +41,6 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     let mut chance = world.fork_random();
     world.net.disable_delay_spikes();
     setup::set_up(world, Plan { members: MACHINES, packages: 0 }).await?;
-    while members::read_stale(world, |state| state.level < Level::PROGRAM) != Some(false) {
-        sleep(POLL).await;
-    }
     let database = replicated::database(&["n1", "n2", "n3"].map(str::to_owned), 1, 1)?;
     setup::submit(world, Command::DefinePackage { definition: database.clone(), replaces: None }).await?;
     replicated::recover(world, &database.name, MACHINES).await?;

@@ -35,9 +35,6 @@ const IDLE_MS: i64 = 6 * 60_000;
 pub async fn play(world: &Arc<World>, members: usize) -> Result<(), String> {
     let mut operator = Operator { world, members, chance: Mutex::new(world.fork_random()), healthy: Vec::new() };
     setup::set_up(world, Plan { members, packages: 0 }).await?;
-    while operator.state().await?.level < Level::PROGRAM {
-        sleep(POLL).await;
-    }
     for number in 1..=PACKAGES {
         operator.add_package(number).await?;
     }

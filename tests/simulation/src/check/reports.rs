@@ -105,8 +105,8 @@ async fn reports_of(machine: &Machine, package: PackageName) -> Option<Reports> 
     let agent = process.agent()?;
     let of_package = Scan { packages: Packages::One(package.clone()), ..Scan::default() };
     let query = async move {
-        let (status, again) = futures::join!(status_of(&agent), status_of(&agent));
-        let findings = again.findings;
+        let status = status_of(&agent).await;
+        let findings = status.findings.clone();
         let events = agent.history(of_package).try_concat().await;
         (status, findings, events, agent.consensus.state())
     };

@@ -38,9 +38,6 @@ pub async fn play(world: &Arc<World>) -> Result<(), String> {
     let mut chance = world.fork_random();
     let operator = Operator { world, definitions: packages::draw(&mut chance)? };
     setup::set_up(world, Plan { members: MACHINES, packages: 0 }).await?;
-    while operator.state().await?.level < Level::PROGRAM {
-        sleep(POLL).await;
-    }
     let rounds = async {
         operator.restore().await?;
         operator.settle().await?;

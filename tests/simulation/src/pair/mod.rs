@@ -127,8 +127,6 @@ impl<'a> Pair<'a> {
         };
         self.packages = packages.max(1);
         setup::set_up(self.world, Plan { members: MEMBERS, packages }).await?;
-        let founder = &self.members()[0];
-        wait_for("the newest level", || state_of(founder).is_some_and(|state| state.level >= Level::PROGRAM)).await?;
         if matches!(workload, Workload::Database) {
             let definition = replicated::database(&["n1".to_owned(), "n2".to_owned()], 1, 1)?;
             self.database = Some(definition.name.clone());

@@ -39,9 +39,6 @@ const IN_SYNC_WITHIN: Duration = live::WITHIN.saturating_add(Duration::from_secs
 /// Fails if the cluster does not recover. A violation of I7 goes to [`World::broken`].
 pub async fn play(world: &Arc<World>, storm: &Arc<Storm>, members: usize) -> Result<(), String> {
     setup::set_up(world, Plan { members, packages: 0 }).await?;
-    while members::read_stale(world, |state| state.level < Level::PROGRAM) != Some(false) {
-        sleep(POLL).await;
-    }
     let definition = package(world, members)?;
     let name = definition.name.clone();
     setup::submit(world, Command::DefinePackage { definition, replaces: None }).await?;
