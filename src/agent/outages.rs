@@ -28,7 +28,7 @@ impl<P: Platform> Agent<P> {
             {
                 reported = Some(loss);
             }
-            if !self.raft().is_leader() || !self.read(|state| state.supports(Feature::OutageReports)) {
+            if !self.raft().is_leader() {
                 detector = OutageDetector::default();
                 continue;
             }

@@ -30,9 +30,6 @@ pub(super) struct Admission<P: Platform> {
     pub(super) secret: PathBuf,
 }
 
-/// How long a joining witness waits for the cluster level to rise.
-const LEVEL_RISES_WITHIN: Duration = Duration::from_secs(5);
-
 const NOT_YET: &str =
     "this member has not loaded the cluster state yet; try again in a moment, or through another member";
 
@@ -56,19 +53,6 @@ fn check_token_capacity(state: &State, now: WallMillis) -> Result<(), String> {
 impl<P: Platform> Admission<P> {
     fn cluster(&self) -> Result<Cluster, String> {
         self.agent.read(|state| state.cluster.clone()).ok_or_else(|| NOT_YET.to_owned())
-    }
-
-    /// The cluster level. If it is too low for witnesses, waits briefly first, because the level rises shortly after a
-    /// member joins or is upgraded.
-    async fn level_with_witnesses(&self) -> Level {
-        let rising = async {
-            let mut applied = LogIndex(0);
-            while !self.agent.read(|state| state.supports(Feature::Witnesses)) {
-                applied = self.agent.applied_after(applied, LEVEL_RISES_WITHIN).await;
-            }
-        };
-        let _ = timeout(LEVEL_RISES_WITHIN, rising).await;
-        self.agent.read(|state| state.level)
     }
 
     /// Repeats an idempotent command if the leader changes meanwhile, as it does after a witness has joined.
@@ -122,19 +106,12 @@ impl<P: Platform> Tokens for Admission<P> {
 impl<P: Platform> JoinService for Admission<P> {
     async fn check(&self, token_digest: &str, ask: &JoinRequest) -> Result<(), String> {
         self.agent.linearize().await.map_err(|e| e.to_string())?;
-        let level = if ask.witness { self.level_with_witnesses().await } else { self.agent.read(|state| state.level) };
+        let level = self.agent.read(|state| state.level);
         if ask.level < level {
             return Err(format!(
                 "the pkgctl on the joining node is too old for that cluster: install {} or later on that node, then \
                  join again. Nothing was changed, and the token can be used again",
                 level.release()
-            ));
-        }
-        if ask.witness && !level.supports(Feature::Witnesses) {
-            return Err(format!(
-                "a witness can join only when every member runs {} or later; `pkgctl status` on a member shows which \
-                 do not. Nothing was changed, and the token can be used again",
-                Feature::Witnesses.level().release()
             ));
         }
         let (usable, repeated) = self.agent.read(|state| {

@@ -140,7 +140,7 @@ async fn read_events(agent: &Agent<HostPlatform>, target: &Target, outbox: &mut 
 
 /// The next alerts for a target, and the log index that they cover. `None` on a follower, or if nothing is pending.
 async fn next(agent: &Agent<HostPlatform>, target: &Target, outbox: &mut Outbox) -> Option<(LogIndex, Vec<Alert>)> {
-    if !agent.raft().is_leader() || !agent.read(|state| state.supports(Feature::Notifications)) {
+    if !agent.raft().is_leader() {
         return None;
     }
     if agent.read(|state| told(state, target)).is_none() {

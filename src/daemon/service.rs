@@ -31,7 +31,7 @@ pub(super) async fn watch(agent: Agent<HostPlatform>) {
         }
         let news = agent.consensus.with_events(|state, recent| {
             let problems = detector.advance(state, recent, &silent, DETECT_EVERY);
-            (state.supports(Feature::ServiceProblems) && problems != state.service_problems).then_some(problems)
+            (problems != state.service_problems).then_some(problems)
         });
         let Some(problems) = news else { continue };
         if !agent.raft().is_leader() {

@@ -121,11 +121,6 @@ impl Resource {
         resource
     }
 
-    /// Whether it is an address that has options or no device. Release 0.2.0 supports neither.
-    pub(crate) fn has_address_options(&self) -> bool {
-        !self.options.ip.is_default() || self.hold().address().is_some_and(|ip| ip.device.is_empty())
-    }
-
     /// Whether it attracts clients, and must therefore exist only while the service is up.
     pub(crate) fn is_advertisement(&self) -> bool {
         matches!(self.steering(), Some(Steering::Advertisement))

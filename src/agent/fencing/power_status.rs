@@ -58,11 +58,10 @@ impl<P: Platform> Fencer<P> {
         }
     }
 
-    /// The session of another node whose agent responds now. None if its result could not be recorded or trusted.
+    /// The session of another node whose agent responds now. None if its result could not be trusted.
     async fn responding_session(&self, node: NodeId) -> Option<SessionId> {
         let session = self.consensus.read(|state| {
-            let is_testable =
-                state.supports(Feature::FenceReadiness) && node != self.me && !state.to_be_fenced().contains(&node);
+            let is_testable = node != self.me && !state.to_be_fenced().contains(&node);
             if is_testable { state.session_of(node) } else { None }
         })?;
         self.call_agent(node, &AgentRequest::Waits, ANSWER_WITHIN).await.ok().map(|_| session)

@@ -77,12 +77,10 @@ impl FenceProbes {
                 FenceProbe { devices: devices.clone(), at: fencer.platform.now(), result, was_distrusted },
             );
         }
-        let is_recorded = fencer.consensus.read(|state| state.supports(Feature::FenceReadiness));
         let why = distrust().or(match &probes.get(&node)?.result {
             CommandOutcome::Ran { code: CODE_ON, .. } => None,
             // The owner may just have lost power.
-            CommandOutcome::Ran { code: CODE_OFF, .. } if is_recorded => None,
-            CommandOutcome::Ran { code: CODE_OFF, .. } => Some("it reports the owner as powered off".to_owned()),
+            CommandOutcome::Ran { code: CODE_OFF, .. } => None,
             CommandOutcome::Ran { code, output } => Some(format!("exit code {code}: {}", quoted(output))),
             CommandOutcome::Absent => Some("the fence agent is not installed".to_owned()),
             CommandOutcome::Failed { why } => Some(why.clone()),

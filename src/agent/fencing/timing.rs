@@ -58,9 +58,7 @@ impl<P: Platform> Fencer<P> {
     /// for much longer.
     pub(crate) async fn is_on_in_pair(&self, node: NodeId) -> bool {
         let addresses = self.consensus.read(|state| match state.nodes.get(&node) {
-            Some(member) if state.two_node.on && state.supports(Feature::PowerOffTimes) => {
-                state.held_links(node).chain([&member.address]).copied().collect()
-            }
+            Some(member) if state.two_node.on => state.held_links(node).chain([&member.address]).copied().collect(),
             Some(_) | None => Vec::new(),
         });
         let probes: Vec<_> = addresses.into_iter().map(|address| self.platform.host_answers(address).boxed()).collect();

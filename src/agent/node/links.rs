@@ -47,7 +47,7 @@ impl LinkWatch {
 impl<P: Platform> NodeReports<P> {
     pub(super) fn report_links(&mut self, pass: &Pass) {
         let node = self.cx.me;
-        if !pass.is_current || !self.cx.read(|state| state.supports(Feature::LinkChanges)) {
+        if !pass.is_current {
             return;
         }
         let Some(configured) = self.cx.platform.configured_links() else { return };

@@ -83,10 +83,7 @@ impl<P: Platform> NodeReports<P> {
         pending_power_off: impl FnOnce(Option<NodeId>) -> Option<NodeId>,
     ) {
         let node = self.cx.me;
-        let stored = self.cx.read(|state| {
-            (state.supports(Feature::PeerReports)).then(|| state.peer_reports.get(&node).cloned().unwrap_or_default())
-        });
-        let Some(stored) = stored else { return };
+        let stored = self.cx.read(|state| state.peer_reports.get(&node).cloned().unwrap_or_default());
         let missed = keeper.link_only().nodes();
         let is_connected = if missed.is_empty() { Some(true) } else { self.is_connected(pass, keeper, &missed) };
         if is_connected.is_none() {

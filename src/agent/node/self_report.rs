@@ -57,9 +57,6 @@ pub(super) fn register(state: &State, me: NodeId, nonce: Nonce, lease: &LeaseVie
 /// The `Retime` that is due, if any (rule 4a). A longer TTL is logged before the keeper requests it, and a shorter one
 /// only once nothing depends on the longer leases.
 pub(super) fn retime(state: &State, me: NodeId, lease: &LeaseView) -> Option<Command> {
-    if !state.supports(Feature::ProfileChanges) {
-        return None;
-    }
     let wanted = state.cluster.as_ref()?.profile.ttl();
     let session = lease.session?;
     let ceiling = lease.ceiling?;
@@ -94,8 +91,8 @@ pub(super) fn interfaces(state: &State, me: NodeId, lease: &LeaseView, pings: &P
     let contested = ContestedAddresses::new(&lease.contested);
     let as_stated = state.interfaces.get(&me).map_or(dead.is_empty(), |stated| *stated == dead)
         && state.contested.get(&me).map_or(contested.is_empty(), |stated| *stated == contested);
-    let may = state.supports(Feature::InterfaceReports) && state.nodes.contains_key(&me);
-    (may && !as_stated).then_some(Command::ReportInterfaces { node: me, dead, contested })
+    let is_member = state.nodes.contains_key(&me);
+    (is_member && !as_stated).then_some(Command::ReportInterfaces { node: me, dead, contested })
 }
 
 /// Interval at which a shutdown announcement is renewed. Without renewal, it expires after two minutes.
@@ -104,9 +101,6 @@ pub(super) const SHUTDOWN_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Announces, or announces again, that the keeper is shutting down. The node then receives no packages, and its own
 /// move to other nodes.
 pub(super) fn announce_shutdown(state: &State, session: Option<SessionId>, is_renewal_due: bool) -> Option<Command> {
-    if !state.supports(Feature::ShutdownAnnouncements) {
-        return None;
-    }
     let session = session?;
     let announced = state.ending.get(&session);
     let stops = announced.is_some_and(|ending| ending.stops);
@@ -121,8 +115,9 @@ pub(super) fn http(state: &State, me: NodeId, address: Option<SocketAddr>) -> Op
 
 /// Reports whether this node has a notification target, if that differs from the log.
 pub(super) fn notifier(state: &State, me: NodeId, has_target: bool) -> Option<Command> {
-    let may = state.supports(Feature::NotifierReports) && state.nodes.contains_key(&me);
-    (may && state.notifiers.contains(&me) != has_target).then_some(Command::ReportNotifier { node: me, has_target })
+    let is_member = state.nodes.contains_key(&me);
+    (is_member && state.notifiers.contains(&me) != has_target)
+        .then_some(Command::ReportNotifier { node: me, has_target })
 }
 
 /// During a datagram key rotation, confirms that the keeper has the current keys.

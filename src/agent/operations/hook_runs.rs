@@ -162,7 +162,7 @@ impl<P: Platform> KeeperHost<P> {
                 let result =
                     HookResult { node: state.node_named(node)?, resource: resource.clone(), role, is_empty, failure };
                 let known = state.stored_hook_failures(package);
-                (state.supports(Feature::HookResults) && updated(known, &result) != known).then_some(result)
+                (updated(known, &result) != known).then_some(result)
             };
             if let Some(result) = consensus.read(news) {
                 let command = Command::ReportHooks { package: package.clone(), result };

@@ -93,11 +93,6 @@ impl<P: Platform> KeeperHost<P> {
         resource::start(self, target).await?;
         // A command that waits for the start must see a failure.
         self.report_hooks(consensus, &target.package, &target.node).await;
-        if let Some(why) = failure
-            && !consensus.read(|state| state.supports(Feature::HookResults))
-        {
-            return Ok(format!("{}{why}", Marker::HookFailed));
-        }
         Ok("ran the owner's hooks".to_owned())
     }
 

@@ -149,9 +149,6 @@ impl<P: Platform> KeeperHost<P> {
 
     /// The data of an asynchronous copy may have existed only in memory. Nothing else reports the stop of a copy.
     async fn record_forced_stop(&self, consensus: &Consensus<P::Rt, P::Peers>, target: &Target, cause: &ForceCause) {
-        if !consensus.read(|state| state.supports(Feature::ForcedCopyStops)) {
-            return;
-        }
         let change = Change::ForcedStop { node: consensus.node(), why: cause.to_string() };
         let command = Command::ChangeReplication { package: target.package.clone(), revision: LogIndex(0), change };
         let entry = Entry { wall: self.platform.wall(), by: Author::Agent.on(&target.node), command };
@@ -174,7 +171,7 @@ impl<P: Platform> KeeperHost<P> {
             let is_leaving = self.ops.is_keeper_leaving.load(Ordering::Relaxed);
             consensus.read(|state| {
                 let group = Group::of(state, state.packages.get(package)?)?;
-                (state.supports(Feature::CopyHistory) && !is_leaving && group.is_stop_planned()).then_some(())
+                (!is_leaving && group.is_stop_planned()).then_some(())
             })?;
             let change = Change::Demoted { token, position };
             let command = Command::ChangeReplication { package: package.clone(), revision: LogIndex(0), change };

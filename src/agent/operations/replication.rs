@@ -136,12 +136,10 @@ pub(super) fn description(state: &State, package: &PackageName, node: NodeId, de
         return None;
     }
     let details = details.at_level(state.level);
-    (state.supports(Feature::ReplicaDetails) && group.details(node) != Some(&details)).then(|| {
-        Command::ChangeReplication {
-            package: package.clone(),
-            revision: group.stored.revision,
-            change: Change::Describe { node, details: Box::new(details) },
-        }
+    (group.details(node) != Some(&details)).then(|| Command::ChangeReplication {
+        package: package.clone(),
+        revision: group.stored.revision,
+        change: Change::Describe { node, details: Box::new(details) },
     })
 }
 

@@ -201,8 +201,7 @@ impl<P: Platform> LocalPackages<P> {
         let blocks_start =
             reports.values().flat_map(|report| &report.hazards).any(|one| one.class == HazardClass::Duplicate);
         let changed: Vec<(PackageName, ContainmentReport)> = self.cx.read(|state| {
-            let inspected = packages_of(state, node)
-                .filter(|entry| state.supports(Feature::Containment) && entry.revision <= as_of);
+            let inspected = packages_of(state, node).filter(|entry| entry.revision <= as_of);
             let changed = inspected.filter_map(|entry| {
                 let name = entry.name();
                 let report = reports.remove(name).unwrap_or_default().bounded();

@@ -33,7 +33,7 @@ impl<P: Platform> LocalPackages<P> {
             let is_recorded = |package: &PackageName| is_recorded(state.owed_stop(package, node));
             let settled = state.owed_stops.keys().filter(|name| is_recorded(name) && !failures.contains_key(*name));
             let mut changes: Vec<_> = settled.map(|package| (package.clone(), None)).collect();
-            failures.retain(|package, _| state.supports(Feature::OwedStops) && !is_recorded(package));
+            failures.retain(|package, _| !is_recorded(package));
             changes.extend(failures.into_iter().map(|(package, why)| (package, Some(OwedStop::Failed(why)))));
             changes
         });

@@ -94,9 +94,7 @@ async fn check_and_report<P: Platform>(cx: &Context<P>, fence_probes: &FenceProb
 impl Round {
     fn reports(self, state: &State, node: NodeId) -> Vec<Command> {
         let Self { changes, mut results } = self;
-        results.retain(|(package, result)| {
-            state.supports(Feature::ProbeResults) && state.probed(package, node) != result.as_ref()
-        });
+        results.retain(|(package, result)| state.probed(package, node) != result.as_ref());
         let changes = changes.into_iter().map(|(package, problem)| Command::ReportReadiness { package, node, problem });
         changes
             .chain(results.chunks(RESULTS_MAX).map(|some| Command::ReportProbes { node, results: some.to_vec() }))
@@ -165,9 +163,6 @@ async fn check<P: Platform>(keeper_host: &KeeperHost<P>, subjects: Vec<Subject>)
 
 /// Packages that this node may have to start, and reports that it must withdraw.
 fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
-    if !state.supports(Feature::CheckedSwitchovers) {
-        return Vec::new();
-    }
     let Some(member) = state.nodes.get(&node) else {
         return Vec::new();
     };

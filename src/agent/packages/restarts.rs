@@ -51,9 +51,7 @@ impl<P: Platform> LocalPackages<P> {
         let is_due = |state: &State| {
             let Some(entry) = state.packages.get(&owner.package) else { return false };
             let is_current = entry.owner.as_ref().is_some_and(|ownership| ownership.token == token);
-            state.supports(Feature::RecoveryRecords)
-                && is_current
-                && report != state.restarts(entry).cloned().unwrap_or_default()
+            is_current && report != state.restarts(entry).cloned().unwrap_or_default()
         };
         if self.cx.read(is_due) {
             let package = owner.package.clone();

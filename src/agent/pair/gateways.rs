@@ -91,9 +91,6 @@ impl<P: Platform> Agent<P> {
     }
 
     async fn test_gateways_of(&self, peer: NodeId) -> Option<GatewayTest> {
-        if !self.consensus.read(|state| state.supports(Feature::PairQueries)) {
-            return None;
-        }
         let answer = self.fencer.call_agent(peer, &AgentRequest::TestGateways, TEST_WITHIN).await;
         let Ok(AgentResponse::GatewaysTested(test)) = answer else { return None };
         Some(test)

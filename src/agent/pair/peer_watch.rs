@@ -175,7 +175,7 @@ impl<P: Platform> Pair<P> {
                 cx.send(Event::Pair(PairEvent::KeeperProbed { answered: reached.contains_key(&peer) }));
             }
         });
-        if is_leaderless && self.cx.read(|state| state.supports(Feature::PairQueries)) {
+        if is_leaderless {
             self.cx.spawn("peer agent probe", |cx| async move {
                 let answer = cx.fencer.call_agent(peer, &AgentRequest::OutlastsStall, PROBE_INTERVAL).await;
                 let outlasts_stall = matches!(answer, Ok(AgentResponse::OutlastsStall(true)));

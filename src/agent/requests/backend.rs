@@ -277,9 +277,6 @@ impl<P: Platform> Backend for Agent<P> {
         if node == self.me {
             return self.masked_journal(&package, window).await;
         }
-        if self.consensus.read(|state| !state.supports(Feature::RemoteJournal)) {
-            return Err("reading it from another node needs cluster level 6".to_owned());
-        }
         match self.fencer.call_agent(node, &AgentRequest::Journal { package, window }, LOG_WITHIN).await? {
             AgentResponse::Journal(part) => Ok(part),
             AgentResponse::No { why } => Err(why),

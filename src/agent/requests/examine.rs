@@ -191,13 +191,7 @@ fn cluster_conflicts(state: &State, package: &Package) -> Vec<NodeProblem> {
     });
     let others = state.packages.values().map(|entry| &entry.definition);
     let routes = steering::routes_to_members(state, package);
-    own.chain(routes)
-        .chain(
-            find_conflicts(package, others, state.supports(Feature::LinkLocalPerInterface))
-                .iter()
-                .map(Conflict::finding),
-        )
-        .collect()
+    own.chain(routes).chain(find_conflicts(package, others, true).iter().map(Conflict::finding)).collect()
 }
 
 fn unexpected_response() -> String {

@@ -64,26 +64,19 @@ fn links_of(state: &State, inputs: &Inputs, id: NodeId, node: &Node) -> Vec<Link
         let (link_state, explanation) = match (configured.contains(&address), node.links.contains(&address), report) {
             (true, true, _) => (LinkState::Confirmed, None),
             (true, false, Some(report)) => (LinkState::Pending, Some(why_pending(state, id, report, address))),
-            (true, false, None) => (LinkState::Pending, Some(why_unreported(state))),
+            (true, false, None) => {
+                (LinkState::Pending, Some(("the node has yet to report its probes".to_owned(), WAIT.to_owned())))
+            }
             (false, _, Some(report)) => (LinkState::Removing, Some(why_retained(state, id, report, address))),
-            (false, _, None) => (LinkState::Removing, Some(why_unreported(state))),
+            (false, _, None) => {
+                (LinkState::Removing, Some(("the node has yet to report its probes".to_owned(), WAIT.to_owned())))
+            }
         };
         let (reason, remedy) = explanation.unzip();
         LinkStatus { node: node.name.clone(), address, state: link_state, reason, remedy }
     };
     let outgoing = node.links.iter().filter(|link| !configured.contains(link));
     configured.iter().chain(outgoing).copied().map(status).collect()
-}
-
-fn why_unreported(state: &State) -> Explanation {
-    if state.supports(Feature::LinkChanges) {
-        return ("the node has yet to report its probes".to_owned(), WAIT.to_owned());
-    }
-    let release = Feature::LinkChanges.level().release();
-    (
-        format!("a change of `links` waits until every member runs {release} or later"),
-        "finish the upgrade (docs/guides/upgrade.md)".to_owned(),
-    )
 }
 
 fn why_pending(state: &State, node: NodeId, report: &LinkReport, link: SocketAddr) -> Explanation {
@@ -234,24 +227,5 @@ mod tests {
         assert_eq!(failed_paths(&healthy, &present), []);
         let found = failed_paths(&mesh(Some(12)), &present);
         assert!(found[0].cause.contains("n1 (10.9.12.1:7400) and n2 (10.9.12.2:7400)"), "{found:?}");
-    }
-
-    #[test]
-    fn below_level_seven_a_change_waits_for_the_upgrade() {
-        let mut state = Log::three().state;
-        state.level = Level::SIXTH;
-        let registered: SocketAddr = "10.1.0.1:7400".parse().unwrap();
-        state.nodes.get_mut(&FOUNDER).unwrap().links = vec![registered];
-        let mut inputs = Inputs::of_test(Local { node: FOUNDER, ..Local::default() });
-        inputs.facts.configured_links = Some(vec![registered]);
-        assert_eq!(findings(&state, &inputs), []);
-        assert!(!networks(&state, &inputs).unwrap().tolerates_loss, "nothing was probed");
-
-        inputs.facts.configured_links = Some(vec!["10.2.0.1:7400".parse().unwrap()]);
-        let links = networks(&state, &inputs).unwrap().links;
-        assert_eq!(links.iter().map(|link| link.state).collect_vec(), [LinkState::Pending, LinkState::Removing]);
-        let all = findings(&state, &inputs);
-        let waits = |finding: &Finding| finding.cause.ends_with("until every member runs pkgctl 0.7.0 or later");
-        assert!(all.len() == 2 && all.iter().all(waits), "{all:?}");
     }
 }

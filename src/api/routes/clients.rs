@@ -58,20 +58,16 @@ pub(super) async fn issue<D: Backend>(
         // A certificate's times have whole seconds.
         None => backend.read(|state| state.certificate_validity(&name)).map(|ms| ms.div_ceil(1000).max(1)),
     };
-    let (cluster, endpoints, level, ca_since) = backend
-        .read(|state| (current_cluster(state), member_addresses(state), state.level, state.credentials.ca_since));
+    let (cluster, endpoints, ca_since) =
+        backend.read(|state| (current_cluster(state), member_addresses(state), state.credentials.ca_since));
     let cluster = cluster?;
     let expires = valid_s.map(|seconds| WallMillis(backend.wall().0 + seconds * 1000));
     let certificate = Authority::of(&cluster).and_then(|it| it.sign_client_until(&asked.request, &name, expires));
     let certificate = certificate.map_err(signing_error)?;
     let facts = CertificateFacts::of_pem(&certificate).expect("a certificate that was just signed is well-formed");
     let expires = expires.and(Some(facts.expires));
-    let command = if level.supports(Feature::CredentialRecords) || options.replace {
-        let certificate = UserCertificate { key: facts.key, expires, ca_since, replaces: options.replace };
-        Command::ChangeCredentials(CredentialChange::IssueCertificate { name, grant, certificate })
-    } else {
-        Command::AdmitOperator { name, grant }
-    };
+    let record = UserCertificate { key: facts.key, expires, ca_since, replaces: options.replace };
+    let command = Command::ChangeCredentials(CredentialChange::IssueCertificate { name, grant, certificate: record });
     let Json(_) = change(&backend, command, by).await?;
     // A rotation may have begun on another member just now. The certificate is recorded even if this fails.
     let _ = backend.linearize().await;

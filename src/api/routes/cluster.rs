@@ -143,8 +143,7 @@ pub(super) async fn leave<D: Backend>(
     // A shutdown stops the packages in any case, so even an unready standby is worth a try.
     let evacuation = Evacuation::prepare(&backend, me, query.force || query.ends, &by).await?;
     // Mark the session first, so that no package moves here or to another node that is leaving at the same time.
-    let session =
-        backend.read(|state| (state.supports(Feature::ShutdownAnnouncements)).then(|| state.session_of(me)).flatten());
+    let session = backend.read(|state| state.session_of(me));
     if let Some(session) = session {
         evacuation.begin(Command::ReportShutdown { session, ends: true, stops: query.ends }).await?;
     }

@@ -46,7 +46,7 @@ pub(super) fn affected(state: &State, is_selected: impl Fn(&PackageEntry) -> boo
     all.filter_map(|entry| Some((entry.name().clone(), entry.owner.as_ref()?.token))).collect()
 }
 
-/// Answers that differ from the state and cannot be recorded: below level 3, or about a definition that is not stored yet.
+/// Answers that differ from the state and cannot be recorded, because they are about a definition that is not stored yet.
 #[derive(Default)]
 pub(super) struct Survey(pub(super) BTreeMap<(PackageName, NodeId), Option<String>>);
 
@@ -97,10 +97,10 @@ impl Survey {
                     let entry = state.packages.get(&package)?;
                     let node = state.node_named(&answer.node)?;
                     let problem = first_blocker(state, is_stored.then_some(entry), &answer.findings);
-                    (problem.as_deref() != state.unready(&package, node)).then_some((node, problem, state.level))
+                    (problem.as_deref() != state.unready(&package, node)).then_some((node, problem))
                 });
-                let Some((node, problem, level)) = news else { continue };
-                if is_stored && level.supports(Feature::CheckedSwitchovers) {
+                let Some((node, problem)) = news else { continue };
+                if is_stored {
                     let command = Command::ReportReadiness { package: package.clone(), node, problem };
                     backend.submit(command, by.0.clone()).await?;
                 } else {

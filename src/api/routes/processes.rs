@@ -68,13 +68,7 @@ fn reload_targets(
             "cannot reload package '{package}': it is not running; see `pkgctl status {package}`"
         )));
     }
-    match targets.iter().find(|(_, _, node)| node != me && !state.supports(Feature::RemoteReload)) {
-        Some((_, _, node)) => Err(ApiError::conflict(format!(
-            "cannot reload on {node} from this node until all members run {} or later; use --local on {node}",
-            Feature::RemoteReload.level().release()
-        ))),
-        None => Ok(targets),
-    }
+    Ok(targets)
 }
 
 /// The named resource, or all resources that have processes. Fails if there are none.

@@ -209,8 +209,7 @@ impl<'a, D: Backend> Evacuation<'a, D> {
             let command = self.backend.read(|state| {
                 let owner = state.packages.get(package)?.owner.as_ref().filter(|owner| owner.node == self.node)?;
                 let why = format!("{} was emptied with --force by {}", state.name_of(self.node), self.by.0).into();
-                let command = Command::GiveWay { package: package.clone(), token: owner.token, why };
-                (state.supports(Feature::Preemption)).then_some(command)
+                Some(Command::GiveWay { package: package.clone(), token: owner.token, why })
             });
             // A package in maintenance is refused, and stays.
             if let Some(command) = command

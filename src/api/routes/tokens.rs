@@ -42,9 +42,6 @@ pub(super) async fn issue<D: Backend>(
 pub(crate) fn token_command(backend: &impl Backend, offer: &TokenOffer, user: Option<ClientName>, by: &str) -> Command {
     let digest = offer.digest.clone();
     let expires = offer.expires;
-    if backend.read(|state| !state.supports(Feature::CredentialRecords)) {
-        return Command::IssueToken { digest, expires };
-    }
     let issuer = Issuer { node: backend.raft().node, user, by: by.to_owned() };
     Command::ChangeCredentials(CredentialChange::IssueToken { digest, expires, issuer })
 }

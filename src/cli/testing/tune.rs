@@ -12,7 +12,7 @@ use crate::cli::client::Client;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
 use crate::engine::Profile;
-use crate::engine::membership::tuning::{ProfileAdvice, advise_at};
+use crate::engine::membership::tuning::{ProfileAdvice, advise};
 use crate::engine::model::state::Watchdog;
 
 /// `pkgctl tune`.
@@ -46,7 +46,7 @@ pub async fn tune(client: &Client, out: &Out, verb: &TuneArgs) -> Result<(), Fai
     let measured: Vec<_> = nodes.iter().map(|one| (one.node.clone(), one.measured.clone())).collect();
     let cluster = client.get::<Status>(Route::Status).await?.cluster;
     let witness = cluster.iter().flat_map(|cluster| &cluster.nodes).any(|node| node.witness);
-    let advice = advise_at(cluster.as_ref().map_or_default(|cluster| cluster.level), witness, &measured);
+    let advice = advise(witness, &measured);
     show(out, &nodes, &advice);
     let best = advice.iter().find(|one| one.against.is_empty()).map(|one| one.profile);
     let Some(wanted) = wanted else {

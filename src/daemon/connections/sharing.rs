@@ -71,9 +71,6 @@ impl Standbys {
 
     /// Starts the calls without waiting for them.
     pub(super) fn share(&mut self, state: &State, me: NodeId, tracker: &Tracker) {
-        if !state.supports(Feature::ConnectionSharing) {
-            return;
-        }
         self.delivered.retain(|id, _| state.nodes.contains_key(id));
         let own: Vec<&Arc<List>> = tracker.lists().filter(|list| author(state, list) == Some(me)).collect();
         for (&id, node) in state.nodes.iter().filter(|(id, _)| **id != me) {

@@ -142,16 +142,10 @@ impl Local {
         };
         let me = self.agent.me;
         let mut next = go_standalone(&state, me, alone).map_err(|e: NotAlone| BackendError::Refused(e.to_string()))?;
-        // The node may have been renumbered; joining nodes must be told where it listens now.
-        let confirms_links = next.supports(crate::engine::Feature::LinkChanges);
         if let Some(node) = next.nodes.get_mut(&me) {
             node.address = self.address;
-            if confirms_links {
-                // New links stay pending until a node has joined on their networks.
-                node.links.retain(|link| self.links.contains(link));
-            } else {
-                node.links.clone_from(&self.links);
-            }
+            // New links stay pending until a node has joined on their networks.
+            node.links.retain(|link| self.links.contains(link));
         }
         let state_dir = self.state_dir.clone();
         let name = self.agent.node_name();

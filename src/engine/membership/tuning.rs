@@ -47,21 +47,9 @@ fn stall_limit(profile: Profile) -> Millis {
     Millis(profile.ttl().0 * 2 / 5)
 }
 
-/// Assesses each profile of release 0.2.0, shortest lease first. An unmeasured node counts against all of them.
-pub fn advise(nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
-    advise_at(Feature::ProfileChanges.level(), false, nodes)
-}
-
-/// Like [`advise`], for all profiles that `level` supports, with or without a witness.
-pub(crate) fn advise_at(
-    level: Level,
-    witness: bool,
-    nodes: &[(NodeName, Option<NodeMeasurement>)],
-) -> Vec<ProfileAdvice> {
-    let supported = Profile::BY_LEASE
-        .into_iter()
-        .filter(|profile| *profile != Profile::Fastest || level.supports(Feature::FastestProfile));
-    supported.map(|profile| judge(profile, witness, nodes)).collect()
+/// Assesses each profile, shortest lease first, with or without a witness. An unmeasured node counts against all of them.
+pub(crate) fn advise(witness: bool, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> Vec<ProfileAdvice> {
+    Profile::BY_LEASE.into_iter().map(|profile| judge(profile, witness, nodes)).collect()
 }
 
 fn judge(profile: Profile, witness: bool, nodes: &[(NodeName, Option<NodeMeasurement>)]) -> ProfileAdvice {
@@ -113,26 +101,22 @@ mod tests {
             (NodeName::new(name).unwrap(), Some(NodeMeasurement { over, stall, fifo, answer, sync }))
         };
         let good = [node("n1", 4, true, 1, 3), node("n2", 20, true, 1, 2)];
-        assert!(advise(&good).iter().all(|advice| advice.against.is_empty()));
-        assert_eq!(advise(&good)[0].outage, Millis(406));
+        assert!(advise(false, &good).iter().all(|advice| advice.against.is_empty()));
+        assert_eq!(advise(false, &good)[1].outage, Millis(406));
         let busy = [node("n1", 4, true, 1, 3), node("n2", 300, false, 1, 2)];
-        let said = advise(&busy);
-        assert_eq!(said[0].against.len(), 2, "{said:?}");
-        assert!(said[0].against[0].contains("a CPU core of n2 stalled for 300ms"), "{said:?}");
+        let said = advise(false, &busy);
+        assert_eq!(said[1].against.len(), 2, "{said:?}");
+        assert!(said[1].against[0].contains("a CPU core of n2 stalled for 300ms"), "{said:?}");
         let bearable: Vec<Profile> = said.iter().filter(|one| one.against.is_empty()).map(|one| one.profile).collect();
         assert_eq!(bearable, [Profile::Default, Profile::Vm, Profile::Wan]);
         let absent = [good[0].clone(), (NodeName::new("n2").unwrap(), None)];
-        assert!(advise(&absent).iter().all(|advice| advice.against == ["n2 was not measured"]));
+        assert!(advise(false, &absent).iter().all(|advice| advice.against == ["n2 was not measured"]));
         let far = [node("n1", 4, true, 70, 3)];
-        let bearable = advise(&far).into_iter().find(|one| one.against.is_empty()).unwrap().profile;
+        let bearable = advise(false, &far).into_iter().find(|one| one.against.is_empty()).unwrap().profile;
         assert_eq!(bearable, Profile::Vm);
-        let with_witness = advise_at(Level::THIRD, true, &far).into_iter().find(|one| one.against.is_empty());
+        let with_witness = advise(true, &far).into_iter().find(|one| one.against.is_empty());
         assert_eq!(with_witness.unwrap().profile, Profile::Default);
-        let best = |stall| {
-            advise_at(Level::THIRD, false, &[node("n1", stall, true, 1, 3)])
-                .into_iter()
-                .find(|it| it.against.is_empty())
-        };
+        let best = |stall| advise(false, &[node("n1", stall, true, 1, 3)]).into_iter().find(|it| it.against.is_empty());
         assert_eq!([60, 61].map(|stall| best(stall).unwrap().profile), [Profile::Fastest, Profile::Fast]);
     }
 }

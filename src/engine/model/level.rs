@@ -7,6 +7,9 @@
 //! Give a new command, resource kind or key the next release's level in [`Command::level`]. For a changed rule, add a row to
 //! `features!`, and make the rule depend on `state.supports`. The first such change in a release also adds the level: its constant,
 //! [`Level::PROGRAM`], [`Level::release`], and its features in docs/reference/compatibility.md.
+//!
+//! `Consensus` refuses a command above the cluster's level. Code that would only avoid that refusal needs a feature only while the
+//! previous release lacks the command.
 
 use std::fmt;
 
@@ -109,41 +112,21 @@ macro_rules! features {
 features! {
     /// Nodes report failed interfaces and address conflicts, and the state records since when a node is healthy.
     InterfaceReports = SECOND,
-    /// A node announces that it shuts down.
-    ShutdownAnnouncements = SECOND,
-    /// The timing profile and each session's lease time can change.
-    ProfileChanges = SECOND,
     /// Failures are counted, and a failed node is retried with backoff.
     FailureBackoff = SECOND,
-    /// The leader sends notifications and records their delivery.
-    Notifications = SECOND,
-    /// An owner can be told to release a package without a target.
-    Preemption = SECOND,
-    /// A member can be a witness.
-    Witnesses = SECOND,
 
     /// Nodes report whether resources are contained, and an uncontained resource does not start.
     Containment = THIRD,
     /// Nodes report readiness, a switchover checks its target, and a failed one returns to its origin.
     CheckedSwitchovers = THIRD,
-    /// A package moves because one that must run with it keeps failing.
-    CompanionRescue = THIRD,
     /// A running package is updated or restarted node by node.
     Rollouts = THIRD,
-    /// The leader records outages.
-    OutageReports = THIRD,
-    /// The profile `fastest` exists.
-    FastestProfile = THIRD,
     /// A node beyond the maximum number of members is refused.
     MemberLimit = THIRD,
     /// A fencing result counts only for the devices and the action that produced it.
     StrictFenceResults = THIRD,
     /// The `released` event says that a stop was forced.
     ForcedStopEvents = THIRD,
-    /// Agents answer each other's requests for diagnostics.
-    RemoteDiagnostics = THIRD,
-    /// Agents reload resources for each other.
-    RemoteReload = THIRD,
     /// Stored text uses the current wording (`apply::wording`).
     StandardWording = THIRD,
 
@@ -151,31 +134,21 @@ features! {
     OwedStops = FOURTH,
     /// The results of readiness probes, and the revisions that have run on each node, are recorded.
     ProbeResults = FOURTH,
-    /// The leader records flapping and other problems of a running service.
-    ServiceProblems = FOURTH,
     /// The end of an address conflict or of a duplicate instance is an event.
     ConflictEndEvents = FOURTH,
-    /// An owner shares its TCP connections for tickle ACKs.
-    ConnectionSharing = FOURTH,
     /// An address can have a default route.
     DefaultRoutes = FOURTH,
     /// Deleting a package removes it from the maintenance of nodes.
     MaintenanceCleanup = FOURTH,
-    /// PostgreSQL copies report their configuration and slots.
-    ReplicaDetails = FOURTH,
     /// A former primary resumes without making its replicas stale.
     PrimaryResume = FOURTH,
     /// A restarted copy is not promoted while a replica may still hold the data in memory.
     VolatileReplicas = FOURTH,
 
-    /// Nodes report which peers they receive heartbeats from.
-    PeerReports = FIFTH,
     /// Raft uses every link, and a node that is isolated on `listen` is recognized.
     RaftOverLinks = FIFTH,
     /// Readiness probes report the ports that are in use.
     ListenerReports = FIFTH,
-    /// Hook failures are recorded apart from the state of their resource.
-    HookResults = FIFTH,
     /// The results of fence probes and power tests are recorded.
     FenceReadiness = FIFTH,
     /// The history of replicated copies is recorded, including a primary's final position.
@@ -197,33 +170,19 @@ features! {
 
     /// Events during an announced shutdown are marked as planned downtime.
     PlannedReboots = SIXTH,
-    /// Nodes report whether they have a notification target.
-    NotifierReports = SIXTH,
     /// A PostgreSQL copy that was moved to another disk can be adopted.
     CopyAdoption = SIXTH,
     /// The expiry of a user's certificate is recorded, and expired keys are dropped.
     CertificateTimes = SIXTH,
     /// The `unowned` event says that a package only waits for a dependency.
     DependencyWaitEvents = SIXTH,
-    /// Agents read a unit's journal for each other.
-    RemoteJournal = SIXTH,
 
     /// Failures are recorded until their package runs again, and owners report restarts in place.
     RecoveryRecords = SEVENTH,
-    /// The forced stop of an asynchronous copy is an event.
-    ForcedCopyStops = SEVENTH,
-    /// Resources have `compare_files`, and agents list their files for each other.
-    FileInventories = SEVENTH,
-    /// A standby or a restored backup of a running database can be adopted.
-    StandbyAdoption = SEVENTH,
     /// PostgreSQL copies report the checksums of their configuration files.
     ConfigurationFiles = SEVENTH,
-    /// A member's `links` can change, and nodes report their probes of them.
-    LinkChanges = SEVENTH,
     /// The duration of a power-off in a pair is recorded.
     PowerOffTimes = SEVENTH,
-    /// The agents of a pair ask each other about their gateways and about a stalled disk.
-    PairQueries = SEVENTH,
 
     /// The port that the clients of a replicated service use is recorded, and Redis copies report an address that they do not listen on.
     ClientAccess = EIGHTH,
@@ -277,79 +236,19 @@ impl ProgramVersion {
     }
 }
 
-/// The level that introduced each resource kind.
-const KINDS: [(&str, Level); 16] = [
-    ("ip", Level::FIRST),
-    ("program", Level::FIRST),
-    ("lun", Level::FIRST),
-    ("filesystem", Level::FIRST),
-    ("script", Level::SECOND),
-    ("ocf", Level::SECOND),
-    ("systemd", Level::SECOND),
-    ("volume_group", Level::SECOND),
-    ("postgresql", Level::THIRD),
-    ("drbd", Level::THIRD),
-    ("health_port", Level::THIRD),
-    ("cloud_ip", Level::THIRD),
-    ("container", Level::THIRD),
-    ("bind_mount", Level::THIRD),
-    ("network_mount", Level::THIRD),
-    ("redis", Level::SEVENTH),
-];
+/// The kinds that 0.7.0 knows. Any other requires this release's level.
+const KINDS_OF_LEVEL_SEVEN: &str = "ip program lun filesystem script ocf systemd volume_group postgresql drbd health_port \
+                                    cloud_ip container bind_mount network_mount redis";
+/// The keys that 0.7.0 would drop. They are written only if they are set.
+const KEYS_OF_LEVEL_EIGHT: [&str; 2] = ["cache", "failover_without_fencing"];
 
-/// The level that a resource requires.
-fn resource_level(resource: &Resource) -> Level {
-    let listed = KINDS.iter().find(|(word, _)| *word == resource.kind.word());
-    let of_kind = listed.map_or(Level::PROGRAM, |(_, level)| *level);
-    of_kind.max(options_level(resource))
-}
-
-/// The level that a resource's keys need, whatever its kind.
-fn options_level(resource: &Resource) -> Level {
-    if resource.values().iter().any(|(key, _)| *key == "cache") {
-        return Feature::CompleteCopies.level();
-    }
-    if resource.options.failover_without_fencing {
-        return Feature::ConfirmedTakeovers.level();
-    }
-    if !resource.options.compare_files.is_empty() {
-        return Feature::FileInventories.level();
-    }
-    if !resource.options.source_for.is_empty() || resource.options.harmless || resource.hold().timer().is_some() {
-        return Level::FIFTH;
-    }
-    if matches!(resource.hold().replicated(), Some(Replicated::Postgresql(it)) if !it.level_four_values().is_empty())
-        || resource.options.persistent
-        || resource.options.ip.no_tickle
-        || resource.options.force_unmount
-        || resource.hooks().is_some()
-        || resource.check.as_ref().is_some_and(|check| matches!(check.question, CheckMethod::HostCommand(_)))
-        || resource.options.verification != Default::default()
-    {
-        return Level::FOURTH;
-    }
-    let reads_files = resource.needs().iter().any(|(_, thing)| matches!(thing, Thing::Secret(_)));
-    let has_request = resource.check.as_ref().is_some_and(|check| matches!(check.question, CheckMethod::Request(_)));
-    if reads_files || has_request {
-        return Level::THIRD;
-    }
-    if resource.is_unfenced() || resource.is_replicated() || resource.has_address_options() {
-        return Level::THIRD;
-    }
-    let is_plain = resource.check.is_none() && resource.on.is_owner();
-    if is_plain { Level::FIRST } else { Level::SECOND }
-}
-
-/// The level that a definition requires.
+/// The level that a new definition requires. Stored ones run at any level, because a replay does not ask.
 fn definition_level(definition: &Package) -> Level {
-    let resources = &definition.resources;
-    if resources.iter().any(|one| resources.iter().any(|other| share_link_local(one, other))) {
-        return Level::FIFTH;
-    }
-    let has_uuid = resources.iter().any(|resource| uuid::search(resources, resource).is_some());
-    let search = if has_uuid { Level::FOURTH } else { Level::FIRST };
-    let constraints = if definition.constraints.is_default() { Level::FIRST } else { Level::SECOND };
-    definition.resources.iter().map(resource_level).max().unwrap_or_default().max(constraints).max(search)
+    let is_new = |resource: &Resource| {
+        !KINDS_OF_LEVEL_SEVEN.split(' ').any(|word| word == resource.kind.word())
+            || resource.values().iter().any(|(key, _)| KEYS_OF_LEVEL_EIGHT.contains(key))
+    };
+    if definition.resources.iter().any(is_new) { Level::EIGHTH } else { Level::SEVENTH }
 }
 
 /// The level that a reason requires.
@@ -489,37 +388,29 @@ mod tests {
     #[test]
     fn every_feature_keeps_its_level() {
         let expected = [
-            (
-                2,
-                "InterfaceReports ShutdownAnnouncements ProfileChanges FailureBackoff Notifications Preemption \
-                 Witnesses",
-            ),
+            (2, "InterfaceReports FailureBackoff"),
             (
                 3,
-                "Containment CheckedSwitchovers CompanionRescue Rollouts OutageReports FastestProfile MemberLimit \
-                 StrictFenceResults ForcedStopEvents RemoteDiagnostics RemoteReload StandardWording",
+                "Containment CheckedSwitchovers Rollouts MemberLimit StrictFenceResults ForcedStopEvents \
+                 StandardWording",
             ),
             (
                 4,
-                "OwedStops ProbeResults ServiceProblems ConflictEndEvents ConnectionSharing DefaultRoutes \
-                 MaintenanceCleanup ReplicaDetails PrimaryResume VolatileReplicas",
+                "OwedStops ProbeResults ConflictEndEvents DefaultRoutes MaintenanceCleanup PrimaryResume \
+                 VolatileReplicas",
             ),
             (
                 5,
-                "PeerReports RaftOverLinks ListenerReports HookResults FenceReadiness CopyHistory \
-                 ExtendedReplicaDetails CredentialRecords Revisions UpdateBeforeStart UnconfirmedHalts \
-                 LinkLocalPerInterface Displacement",
+                "RaftOverLinks ListenerReports FenceReadiness CopyHistory ExtendedReplicaDetails \
+                 CredentialRecords Revisions UpdateBeforeStart UnconfirmedHalts LinkLocalPerInterface \
+                 Displacement",
             ),
-            (6, "PlannedReboots NotifierReports CopyAdoption CertificateTimes DependencyWaitEvents RemoteJournal"),
-            (
-                7,
-                "RecoveryRecords ForcedCopyStops FileInventories StandbyAdoption ConfigurationFiles LinkChanges \
-                 PowerOffTimes PairQueries",
-            ),
+            (6, "PlannedReboots CopyAdoption CertificateTimes DependencyWaitEvents"),
+            (7, "RecoveryRecords ConfigurationFiles PowerOffTimes"),
             (
                 8,
-                "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance MeasuredFenceDelay \
-                 ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals",
+                "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance \
+                 MeasuredFenceDelay ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals",
             ),
         ];
         let mut pinned = 0;
@@ -532,72 +423,15 @@ mod tests {
     }
 
     #[test]
-    fn file_references_and_new_check_keys_require_level_three() {
-        for (line, level) in [
-            ("environment = { A = \"b\" }", Level::FIRST),
-            ("check = { http = \"http://127.0.0.1/a?b\", status = 204 }", Level::SECOND),
-            ("environment = { A = { file = \"/b\" } }", Level::THIRD),
-            ("check = { http = \"https://127.0.0.1/\", ca_file = \"/a\", token = { file = \"/b\" } }", Level::THIRD),
-            ("check = { http = \"http://u:p@127.0.0.1/\", status = \"2xx\" }", Level::THIRD),
-        ] {
-            let text =
-                format!("name = \"p\"\nnodes = [\"n\"]\n[[resource]]\nkind = \"program\"\ncommand = [\"/x\"]\n{line}");
-            let package = crate::package::parse("p", &text).unwrap();
-            assert_eq!(definition_level(&package), level, "{line}");
-            let stored = crate::engine::base::codec::encode(&package);
-            assert_eq!(crate::engine::base::codec::decode::<Package>(&stored).unwrap(), package, "{line}");
-        }
-    }
-
-    #[test]
-    fn one_link_local_address_on_two_interfaces_requires_level_five() {
-        let package = |devices: [&str; 2]| {
-            let ip = |device| format!("[[resource]]\nkind = 'ip'\naddress = 'fe80::1/64'\ndevice = '{device}'\n");
-            crate::package::parse("p", &format!("name = 'p'\nnodes = ['n']\n{}", devices.map(ip).concat()))
-        };
-        assert_eq!(definition_level(&package(["eth0", "eth1"]).unwrap()), Level::FIFTH);
-        assert!(package(["eth0", "eth0"]).is_err());
-    }
-
-    #[test]
-    fn hooks_host_checks_and_forced_unmounts_require_level_four() {
+    fn only_keys_that_the_previous_release_lacks_require_level_eight() {
+        let all = include_str!("../../package/kind/all.toml");
+        assert_eq!(definition_level(&crate::package::parse("all.toml", all).unwrap()), Level::SEVENTH);
         for resource in [
-            "kind = 'script'\nunfenced = true\nhooks = [{ when = ['owner'], command = ['/x'] }]",
-            "kind = 'program'\ncommand = ['/x']\ncheck = { command = ['/y'], on_host = true }",
-            "kind = 'filesystem'\ndevice = '/dev/sdx'\nmount = '/srv/x'\ntype = 'xfs'\nunfenced = true\nforce_unmount = true",
+            "kind = 'redis'\ncache = true",
+            "kind = 'volume_group'\ngroup = 'vg'\nunfenced = true\nfailover_without_fencing = true",
         ] {
             let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\n{resource}");
-            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), Level::FOURTH, "{text}");
+            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), Level::EIGHTH, "{text}");
         }
-    }
-
-    #[test]
-    fn a_timer_requires_level_five() {
-        for (unit, level) in [("a.service", Level::SECOND), ("a.timer", Level::FIFTH)] {
-            let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\nkind = 'systemd'\nunit = '{unit}'");
-            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), level);
-        }
-    }
-
-    #[test]
-    fn only_a_uuid_that_must_be_searched_requires_level_four() {
-        for (lun, unfenced, level) in [
-            ("/dev/sdx", false, Level::FOURTH),
-            ("/dev/sdx", true, Level::FIRST),
-            ("/dev/disk/by-uuid/12-ab", false, Level::FIRST),
-        ] {
-            let text = format!(
-                "name = 'p'\nnodes = ['n']\n[[resource]]\nkind = 'lun'\ndevice = '{lun}'\n[[resource]]\n\
-                 kind = 'filesystem'\ndevice = 'UUID=12-ab'\nmount = '/srv/x'\ntype = 'xfs'\nunfenced = {unfenced}"
-            );
-            assert_eq!(definition_level(&crate::package::parse("p", &text).unwrap()), level, "{text}");
-        }
-    }
-
-    #[test]
-    fn every_kind_has_the_level_of_the_release_that_brought_it() {
-        let listed: Vec<&str> = KINDS.iter().map(|(word, _)| *word).collect();
-        let known: Vec<&str> = kind::KINDS.iter().map(|schema| schema.word).collect();
-        assert_eq!(listed, known, "KINDS of this file has a line for each kind, in the order of package::kind");
     }
 }

@@ -199,7 +199,7 @@ impl Monitor {
         let (first, latest) = progress.stalled?;
         let ttl = group.state.cluster.as_ref()?.profile.ttl();
         let what = if follower.is_some() { "has confirmed no writes" } else { "has been disconnected" };
-        let has_links = group.state.supports(Feature::RaftOverLinks) && !group.state.nodes.get(&me)?.links.is_empty();
+        let has_links = !group.state.nodes.get(&me)?.links.is_empty();
         let may_be_isolated = has_links && !group.state.is_isolated(node);
         let limit = ttl.duration() + if may_be_isolated { ISOLATION_KNOWN_WITHIN } else { Duration::ZERO };
         (latest.since(first) >= limit).then(|| format!("it {what} for {ttl}"))

@@ -101,7 +101,7 @@ impl<'s> Group<'s> {
 
     /// Explains a database's copy that reports no details.
     fn outdated_controller(self) -> Option<Warning> {
-        if !self.capabilities.manages_files || !self.state.supports(Feature::ReplicaDetails) {
+        if !self.capabilities.manages_files {
             return None;
         }
         let what = "the copy was started by pkgctl 0.3.0, and lacks the checks and settings of this release";

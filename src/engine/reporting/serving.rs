@@ -129,12 +129,7 @@ fn is_restarted_on_purpose(state: &State, entry: &PackageEntry, owner: &Ownershi
     if let Some(resource) = every_node.iter().find(|resource| resource.state != ResourceState::Up) {
         return resource.state != ResourceState::Failed;
     }
-    let reports = entry.report.iter().flat_map(|report| &report.resources);
-    let mut down = reports.filter(|resource| resource.state != ResourceState::Up);
-    if state.supports(Feature::RecoveryRecords) {
-        // A failure would have been recorded.
-        return down.next().is_some();
-    }
-    let is_updated = state.rollout_progress(entry.name()).is_some();
-    down.any(|resource| is_updated || Marker::PackageUpgrade.marks(&resource.detail))
+    let mut reports = entry.report.iter().flat_map(|report| &report.resources);
+    // A failure would have been recorded.
+    reports.any(|resource| resource.state != ResourceState::Up)
 }

@@ -20,15 +20,8 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
             && !survey.is_down(node)
         {
             let message = format!("cannot check the disks and configuration of {node}: {why}");
-            findings.push(if !survey.cluster.level.supports(Feature::RemoteDiagnostics) {
-                Finding::advice(FindingKind::Incomplete, message, "finish the upgrade; see docs/guides/upgrade.md")
-            } else {
-                Finding::problem(
-                    FindingKind::Incomplete,
-                    message,
-                    format!("run `systemctl status pkgctl-agent` on {node}"),
-                )
-            });
+            let remedy = format!("run `systemctl status pkgctl-agent` on {node}");
+            findings.push(Finding::problem(FindingKind::Incomplete, message, remedy));
         }
         let Some(host) = host else { continue };
         findings.extend(host.free_bytes.iter().filter_map(|(dir, free)| disk(node, dir, free >> 20)));

@@ -18,7 +18,7 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
     let untimed: Vec<&NodeName> = nodes.filter(|node| !mode.power_off_ms.contains_key(*node)).collect();
     let mut findings = Vec::new();
     findings.extend(slowest.and_then(|(node, took)| short_delay(delay, node, Millis(*took))));
-    findings.extend(unverified_delay(delay, &untimed, survey.cluster.level));
+    findings.extend(unverified_delay(delay, &untimed));
     findings.extend(survey.gateways.iter().filter_map(|test| silent_gateway(test, mode.without_gateway)));
     findings
 }
@@ -43,21 +43,17 @@ fn short_delay(delay: Millis, node: &NodeName, took: Millis) -> Option<Finding> 
     Some(Finding::problem(FindingKind::FenceDelay, message, remedy).nodes([node]))
 }
 
-fn unverified_delay(delay: Millis, untimed: &[&NodeName], level: Level) -> Option<Finding> {
+fn unverified_delay(delay: Millis, untimed: &[&NodeName]) -> Option<Finding> {
     let first = untimed.first()?;
     let message = format!(
         "the fence delay of {delay} is unverified, because no power-off has been timed for {}; with a slow device, a \
          partition can power off both nodes",
         list(untimed)
     );
-    let remedy = if level.supports(Feature::PowerOffTimes) {
-        format!(
-            "run `pkgctl fence reboot {first} --force` on the other node, which cuts the power of {first}; see \
+    let remedy = format!(
+        "run `pkgctl fence reboot {first} --force` on the other node, which cuts the power of {first}; see \
              docs/guides/two-nodes.md"
-        )
-    } else {
-        "finish the upgrade, and then verify the devices; see docs/guides/two-nodes.md".to_owned()
-    };
+    );
     Some(Finding::advice(FindingKind::FenceDelay, message, remedy).nodes(untimed.iter().copied()))
 }
 
@@ -88,11 +84,9 @@ mod tests {
     }
 
     #[test]
-    fn no_power_off_is_advised_at_a_level_that_would_not_record_it() {
+    fn a_power_off_is_advised_until_every_node_has_been_timed() {
         let node = "n1".parse().unwrap();
-        let remedy = |level| unverified_delay(DELAY, &[&node], level).unwrap().remedy.unwrap();
-        assert!(remedy(Level::SEVENTH).contains("fence reboot n1 --force"));
-        assert!(remedy(Level::SIXTH).starts_with("finish the upgrade"));
-        assert_eq!(unverified_delay(DELAY, &[], Level::SEVENTH), None);
+        assert!(unverified_delay(DELAY, &[&node]).unwrap().remedy.unwrap().contains("fence reboot n1 --force"));
+        assert_eq!(unverified_delay(DELAY, &[]), None);
     }
 }

@@ -43,11 +43,7 @@ impl Group<'_> {
     /// # Errors
     /// Why the data on `node` cannot be adopted, whatever its files are.
     pub(crate) fn adoption(self, node: NodeId) -> Result<Adoption, String> {
-        if self.entry.desired == Desired::Running && self.state.supports(Feature::StandbyAdoption) {
-            self.standby_adoption(node)
-        } else {
-            self.moved_adoption(node)
-        }
+        if self.entry.desired == Desired::Running { self.standby_adoption(node) } else { self.moved_adoption(node) }
     }
 
     /// Whether the copy has been adopted, and not yet admitted. No automatic rewind or clone may overwrite it (R21).
@@ -62,8 +58,7 @@ impl Group<'_> {
 
     /// Whether the node has data of the package's database that could be adopted as a standby.
     pub(in crate::engine::replication) fn may_be_standby(self, node: NodeId) -> bool {
-        self.state.supports(Feature::StandbyAdoption)
-            && !self.is_follower(node)
+        !self.is_follower(node)
             && matches!(self.content(node), Content::Data { dataset, .. } if self.stored.dataset == Some(dataset))
     }
 

@@ -71,9 +71,6 @@ impl<'s> Group<'s> {
     fn file_checksums(self, node: NodeId) -> Result<&'s BTreeMap<String, u32>, FileComparison> {
         let unknown = |reason: String| Err(FileComparison::Unknown { reason });
         let name = self.state.name_of(node);
-        if !self.state.supports(Feature::ConfigurationFiles) {
-            return unknown("not every member runs pkgctl 0.7.0 or later".to_owned());
-        }
         if !self.runs_copy(node) {
             return Err(FileComparison::Pending);
         }

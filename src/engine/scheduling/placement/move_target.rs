@@ -161,9 +161,6 @@ fn find_displacement(
     entry: &PackageEntry,
     owner: &Ownership,
 ) -> Option<(NodeId, Vec<(PackageName, Token)>)> {
-    if !state.supports(Feature::Displacement) {
-        return None;
-    }
     let occupancy = Occupancy::of(state);
     let placement = place_among(state, entry, barred, &occupancy);
     // A forced move would go to the node that has capacity, and displace nothing.

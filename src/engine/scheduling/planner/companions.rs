@@ -20,9 +20,6 @@ const FAILURES_BEFORE_MOVE: u32 = 3;
 
 /// Proposes a move for each base that has a failed companion and a better node.
 pub(super) fn rescue(draft: &mut Draft<'_>, plan: &mut Plan) {
-    if !draft.state.supports(Feature::CompanionRescue) {
-        return;
-    }
     for (_, entry) in draft.wanted() {
         let is_base = !entry.needed_by.is_empty() && entry.definition.constraints.with.is_empty();
         if is_base

@@ -141,7 +141,7 @@ fn target_off_drained_or_crowded_owner<'s>(
     if let Some(to) = others.find(|to| urgency.accepts(draft, entry, to.node)) {
         return Target::Node(to.clone());
     }
-    if urgency.may_preempt(draft.state, entry) {
+    if urgency.may_preempt() {
         return Target::NeedsRoom(placement);
     }
     Target::Wait(Wait::NoTarget)
@@ -207,7 +207,7 @@ fn stops_anyway(state: &State, owner: &Ownership) -> bool {
 
 /// Whether a package would return to `node` if its switchover failed.
 fn can_return_to(state: &State, node: NodeId) -> bool {
-    state.supports(Feature::CheckedSwitchovers) && !state.is_being_removed_or_stopping(node)
+    !state.is_being_removed_or_stopping(node)
 }
 
 fn is_moving_to(owner: &Ownership, node: NodeId) -> bool {
@@ -224,11 +224,10 @@ impl Urgency {
         }
     }
 
-    /// Whether less important packages are stopped if no node is good enough.
-    fn may_preempt(self, state: &State, entry: &PackageEntry) -> bool {
+    /// A drain preempts nothing.
+    fn may_preempt(self) -> bool {
         match self {
-            // From level 3 on, a drain preempts nothing. Before that, it does so only for a package without dependents.
-            Urgency::Voluntary => !state.supports(Feature::CheckedSwitchovers) && entry.needed_by.is_empty(),
+            Urgency::Voluntary => false,
             Urgency::Crowded | Urgency::StopsAnyway => true,
         }
     }

@@ -45,7 +45,6 @@ impl<'s> Preflight<'_, 's> {
         let current = current_node(state, entry);
         // It restarts where it is, unless that node is drained.
         if let Some(node) = current
-            && state.supports(Feature::CheckedSwitchovers)
             && stays(state, node).is_ok()
             && self.can_run(entry, node, occupancy).is_ok()
         {
@@ -82,8 +81,7 @@ impl<'s> Preflight<'_, 's> {
         eligible(entry, &member.name)?;
         let is_current = current_node(state, entry) == Some(node);
         // A package may start on a drained node that is its origin, or will be once it has stopped.
-        let becomes_origin =
-            is_current && state.supports(Feature::CheckedSwitchovers) && !state.is_being_removed_or_stopping(node);
+        let becomes_origin = is_current && !state.is_being_removed_or_stopping(node);
         if !becomes_origin && !state.may_return(entry, node) {
             stays(state, node)?;
         }

@@ -19,9 +19,6 @@ pub(in crate::engine) fn is_reserved<'s>(
     occupancy: &Occupancy<'s>,
     now: WallMillis,
 ) -> bool {
-    if !state.supports(Feature::CheckedSwitchovers) {
-        return false;
-    }
     let returning: Vec<&PackageEntry> =
         state.packages.values().filter(|other| may_have_to_return(state, other, node, occupancy, now)).collect();
     if returning.is_empty() {
