@@ -22,8 +22,8 @@ use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
 use crate::keeper_protocol::Configuration;
 use crate::package::ResourceName;
 use crate::package::kind::ContainerResource;
-use crate::package::probe::{Probe, ProbeOutcome};
-use crate::package::{CheckMethod, Examination, IpResource, Millis, Need, NodeName, NodeProblem, Package, PackageName};
+use crate::package::{CheckMethod, Examination, IpResource, Millis, NodeName, Package, PackageName, Requirement};
+use crate::package::{Occasion, Outcome};
 use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
@@ -283,7 +283,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         Err("this platform cannot send signals".to_owned())
     }
 
-    /// Checks a package's prerequisites on this node.
+    /// Examines what concerns a package as a whole on this node: containment, the network and a database's installation.
     fn examine(&self, _package: Package, _cluster_addresses: Vec<IpAddr>) -> impl Future<Output = Examination> + Send {
         async { Examination::default() }
     }
@@ -308,7 +308,7 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Err("this node cannot adopt copies".to_owned()) }
     }
 
-    /// Reads disk space, settings, the checksums of these packages' files and, optionally, the daemons' logs.
+    /// Reads disk space, settings and, optionally, the daemons' logs.
     fn diagnose(&self, _logs: bool) -> impl Future<Output = HostDiagnostics> + Send {
         async { HostDiagnostics::default() }
     }
@@ -341,15 +341,8 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Ok(JournalPart::default()) }
     }
 
-    /// Runs a readiness probe, unless `may_reuse` permits a recent outcome.
-    fn run_probe(&self, _probe: &Probe, _may_reuse: bool) -> impl Future<Output = ProbeOutcome> + Send {
-        async { ProbeOutcome::Passed }
-    }
-
-    /// Why a start would certainly fail for lack of `need`. Unlike [`Platform::examine`], it runs no programs.
-    fn start_blocker(&self, _need: Need) -> impl Future<Output = Option<NodeProblem>> + Send {
-        async { None }
-    }
+    /// Checks one requirement on this node. Some checks have several outcomes, and one that is met may have none.
+    fn check(&self, requirement: &Requirement, occasion: Occasion) -> impl Future<Output = Vec<Outcome>> + Send;
 
     /// Describes the host's resource pressure, if it is significant.
     fn pressure(&self) -> Option<String> {

@@ -4,9 +4,6 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
-
-use tokio::time::timeout;
 
 use crate::agent::Agent;
 use crate::agent::platform::Platform;
@@ -14,7 +11,7 @@ use crate::api::backend::{Backend, BackendError};
 use crate::api::routes::token_command;
 use crate::engine::model::command::{INTRODUCED_TOKENS_MAX, NewNode};
 use crate::engine::model::state::Cluster;
-use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
+use crate::engine::{Command, NodeId, Reply, State, WallMillis};
 use crate::host::clock::wall_now;
 use crate::net::datagram::Keys;
 use crate::net::identity::Authority;

@@ -36,7 +36,7 @@ use crate::engine::model::command::Command;
 use crate::engine::reporting::marker::Author;
 use crate::engine::reporting::notice::{Alert, Notice, Outbox, Severity};
 use crate::engine::reporting::scan::Scan;
-use crate::engine::{Feature, LogIndex, Reply, State, WallMillis};
+use crate::engine::{LogIndex, Reply, State, WallMillis};
 use crate::package::NodeName;
 
 /// How often a node with an undelivered notification checks whether it still leads.

@@ -58,11 +58,11 @@ use crate::net::link_probe::{LinkProber, Membership};
 use crate::net::peers::TlsPeers;
 use crate::net::{health, presence, random};
 use crate::package::kind::ContainerResource;
-use crate::package::probe::{Probe, ProbeOutcome};
 use crate::package::{
-    CheckMethod, Examination, IpResource, Millis, Need, NodeName, NodeProblem, Package, PackageName, ResourceName,
-    Thing,
+    CheckMethod, Examination, IpResource, Millis, NodeName, Package, PackageName, Prerequisite, Requirement,
+    ResourceName,
 };
+use crate::package::{Occasion, Outcome};
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::{CopyQuestion, Request};
 use crate::resource::{Credentials, OperationError, ProgramSpec, Ran};
@@ -210,7 +210,7 @@ impl Platform for HostPlatform {
             CheckMethod::Request(check) => {
                 let mut files = BTreeMap::new();
                 for thing in check.needs() {
-                    if let Thing::Secret(path) | Thing::Certificates(path) = thing {
+                    if let Prerequisite::Secret(path) | Prerequisite::Certificates(path) = thing {
                         files.insert(path.clone(), self.secrets.read(&path, true).await?);
                     }
                 }
@@ -372,12 +372,8 @@ impl Platform for HostPlatform {
         read.await.map(|(entries, cursor)| JournalPart { entries, cursor })
     }
 
-    async fn run_probe(&self, probe: &Probe, may_reuse: bool) -> ProbeOutcome {
-        needs::probes::run(probe.test.clone(), may_reuse).await
-    }
-
-    async fn start_blocker(&self, need: Need) -> Option<NodeProblem> {
-        needs::start_blocker(&need).await
+    async fn check(&self, requirement: &Requirement, occasion: Occasion) -> Vec<Outcome> {
+        needs::check(requirement, occasion).await
     }
 
     async fn ping(&self, address: std::net::IpAddr) -> bool {

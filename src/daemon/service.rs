@@ -10,7 +10,7 @@ use crate::agent::Agent;
 use crate::api::backend::Backend;
 use crate::engine::reporting::marker::Author;
 use crate::engine::reporting::outage::ServiceDetector;
-use crate::engine::{Command, Feature, SessionId};
+use crate::engine::{Command, SessionId};
 
 const DETECT_EVERY: Duration = Duration::from_secs(1);
 

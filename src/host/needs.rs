@@ -1,12 +1,13 @@
 //! Checks a package's prerequisites on this host, without changing anything.
 //!
-//! This file runs the checks of a package concurrently, and picks the check for each kind of requirement:
+//! [`check`] runs one requirement, and picks the check for it:
 //!
 //! - `local`: files, devices, users, addresses and ports.
 //! - `script`, `ocf`, `lvm` and `image`: control scripts, OCF agents, volume groups and container images.
-//! - `network` and `steering`: risks that only deserve a warning.
+//! - `probes` and `unit`: the tests that exercise something.
+//! - `blockers`: the part of a lookup that proves a failure and runs no program. `recent`: the outcomes that can be reused.
 //!
-//! `blockers`, `probes` and `database` are separate entry points.
+//! [`examine`] adds the risks of a package as a whole, from `network` and `steering`. `database` inspects an installation.
 
 mod blockers;
 pub(crate) mod database;
@@ -17,6 +18,7 @@ mod lvm;
 mod network;
 mod ocf;
 pub(crate) mod probes;
+mod recent;
 mod script;
 mod steering;
 mod unit;
@@ -26,12 +28,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-pub(crate) use self::blockers::start_blocker;
+use self::blockers::start_blocker;
 pub(crate) use self::script::has_lsb_header;
 use super::clock::boot_now;
 use super::containment::preflight;
 use super::{ping, secrets, units};
-use crate::package::{Examination, Millis, Need, NodeProblem, Package, Thing, check, needs};
+use crate::package::check::TIMEOUT_DEFAULT;
+use crate::package::{Cost, Occasion, Outcome, Test};
+use crate::package::{Examination, Millis, NodeProblem, Package, Prerequisite, Requirement};
 
 /// The timeout of each check. The caller waits for all of them.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -39,123 +43,100 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// A problem and its remedy.
 type Problem = (String, String);
 
-/// The package's unmet prerequisites in file order, and the timeouts that its agents and scripts recommend.
-pub async fn examine(package: &Package) -> Examination {
-    let needs = needs(package);
-    let (requirements, containment, network_warnings, unanswered_ping) = tokio::join!(
-        join_all(needs.iter().map(examine_in_time)),
-        preflight::examine(package, CHECK_TIMEOUT),
-        network::warnings(package),
-        ping_warning(package),
-    );
-    let mut all = Examination::default();
-    for examination in requirements.into_iter().chain([containment]) {
-        all.findings.extend(examination.findings);
-        all.advice.extend(examination.advice);
-    }
-    all.findings.extend(network_warnings);
-    all.findings.extend(unanswered_ping);
-    all.findings.extend(steering::warning(package));
-    all.findings.extend(steering::gateway_warnings(package));
-    // A device that is already mounted at the package's mount point yields the same finding for two keys.
-    all.findings.dedup_by(|later, earlier| later.resource == earlier.resource && later.what == earlier.what);
-    all
-}
-
-/// Like [`examine_need`], but a check that hangs becomes a finding.
-async fn examine_in_time(need: &Need) -> Examination {
-    match timeout(CHECK_TIMEOUT, examine_need(need)).await {
-        Ok(examination) => examination,
-        Err(_elapsed) => {
-            let what = "the check of this requirement timed out".to_owned();
-            let remedy = "check the node for an unresponsive device or server".to_owned();
-            with_findings(vec![need.lacks(what, remedy)])
+/// Checks one requirement.
+pub(crate) async fn check(requirement: &Requirement, occasion: Occasion) -> Vec<Outcome> {
+    let cost = requirement.test.cost();
+    match (&requirement.test, occasion) {
+        (Test::Probe(probe), _) => {
+            let may_reuse = occasion != Occasion::Request && cost != Cost::Cheap;
+            vec![recent::or_run(&requirement.test, None, may_reuse, probes::exercise(probe)).await]
+        }
+        (Test::Lookup(prerequisite), Occasion::Request) => {
+            timeout(CHECK_TIMEOUT, look_up(requirement, prerequisite)).await.unwrap_or_else(|_elapsed| {
+                let what = "the check of this requirement timed out".to_owned();
+                vec![Outcome::Unmet(what, "check the node for an unresponsive device or server".to_owned())]
+            })
+        }
+        (Test::Lookup(prerequisite), Occasion::Background { is_standby }) => {
+            if let Some((what, remedy)) = start_blocker(prerequisite).await {
+                return vec![Outcome::Blocks(what, remedy)];
+            }
+            if !is_standby || cost == Cost::Cheap {
+                return Vec::new();
+            }
+            let examination = async {
+                // What a program reports does not prove that a start would fail.
+                let mut outcomes = look_up(requirement, prerequisite).await.into_iter();
+                let problem = outcomes.find_map(|outcome| NodeProblem::of(requirement, outcome));
+                problem.map_or(Outcome::Met, |problem| Outcome::Unknown(problem.what))
+            };
+            vec![recent::or_run(&requirement.test, Some(&requirement.resource), true, examination).await]
         }
     }
 }
 
-/// Checks one requirement, and decides whether its lack would fail a start.
-async fn examine_need(need: &Need) -> Examination {
-    let mut examination = match check_need(need).await {
-        Ok(examination) => examination,
-        Err((what, remedy)) => with_findings(vec![NodeProblem {
-            prevents_start: is_needed_to_start(&need.thing),
-            ..need.lacks(what, remedy)
-        }]),
+/// The risks and defects of a package that belong to no single requirement.
+pub(crate) async fn examine(package: &Package) -> Examination {
+    let (mut all, network_warnings, unanswered_ping) =
+        tokio::join!(preflight::examine(package, CHECK_TIMEOUT), network::warnings(package), ping_warning(package));
+    all.findings.extend(network_warnings);
+    all.findings.extend(unanswered_ping);
+    all.findings.extend(steering::warning(package));
+    all.findings.extend(steering::gateway_warnings(package));
+    all
+}
+
+/// The complete check of a prerequisite. One that is met may still have risks and recommendations.
+async fn look_up(requirement: &Requirement, prerequisite: &Prerequisite) -> Vec<Outcome> {
+    let nothing = |()| Vec::new();
+    let certain = match prerequisite {
+        Prerequisite::Agent { agent, is_complete } => {
+            return ocf::examine(&requirement.resource, agent, *is_complete).await;
+        }
+        Prerequisite::Script(path) => match local::check(prerequisite).await {
+            Ok(()) => {
+                let timeouts = script::timeouts(path).await.into_iter();
+                Ok(timeouts.map(|(key, time)| Outcome::Recommends(key, time)).collect())
+            }
+            Err(problem) => return vec![suspected(prerequisite, problem).await],
+        },
+        Prerequisite::Unit(unit) => match units::examine(unit).await {
+            Ok(()) => Ok(Vec::new()),
+            Err(problem) => return vec![suspected(prerequisite, problem).await],
+        },
+        Prerequisite::VolumeGroup(group) => match lvm::check_volume_group(group).await {
+            Ok(()) => Ok(Vec::new()),
+            Err(problem) => return vec![suspected(prerequisite, problem).await],
+        },
+        Prerequisite::Secret(path) => secret_risks(path).await,
+        Prerequisite::Image(name) => image::id(name).await.map(|id| Vec::from_iter(id.map(Outcome::Image))),
+        Prerequisite::Certificates(path) => check_certificates(path).await.map(nothing),
+        Prerequisite::Interface(_)
+        | Prerequisite::FreeAddress(_)
+        | Prerequisite::FreeLinkLocal(..)
+        | Prerequisite::FreePort(_)
+        | Prerequisite::Tun
+        | Prerequisite::Executable(_)
+        | Prerequisite::User(_)
+        | Prerequisite::Directory(_)
+        | Prerequisite::Path(_)
+        | Prerequisite::Device(_)
+        | Prerequisite::Unmounted(_) => local::check(prerequisite).await.map(nothing),
     };
-    // A script, unit or agent that is missing altogether is certain to fail.
-    if let Some(finding) = examination.findings.first_mut()
-        && !finding.prevents_start
-        && !finding.is_warning()
-    {
-        finding.prevents_start = start_blocker(need).await.is_some();
-    }
-    examination
+    certain.unwrap_or_else(|(what, remedy)| vec![Outcome::Blocks(what, remedy)])
 }
 
-/// Runs the check for the kind of requirement. One that passes may still yield findings and advice.
-async fn check_need(need: &Need) -> Result<Examination, Problem> {
-    match &need.thing {
-        Thing::Agent { agent, is_complete } => return Ok(ocf::examine(need, agent, *is_complete).await),
-        Thing::Script(path) => return examine_script(need, path).await,
-        Thing::Secret(path) => return examine_secret(need, path).await,
-        Thing::Image(name) => return examine_image(need, name).await,
-        Thing::Certificates(path) => check_certificates(path).await?,
-        Thing::Unit(unit) => units::examine(unit).await?,
-        Thing::VolumeGroup(group) => lvm::check_volume_group(group).await?,
-        Thing::Interface(_)
-        | Thing::FreeAddress(_)
-        | Thing::FreeLinkLocal(..)
-        | Thing::FreePort(_)
-        | Thing::Tun
-        | Thing::Executable(_)
-        | Thing::User(_)
-        | Thing::Directory(_)
-        | Thing::Path(_)
-        | Thing::Device(_)
-        | Thing::Unmounted(_) => local::check(&need.thing).await?,
-    }
-    Ok(Examination::default())
-}
-
-/// Whether a finding is certain to fail a start. Findings about scripts and agents are only heuristic.
-fn is_needed_to_start(thing: &Thing) -> bool {
-    match thing {
-        Thing::Interface(_)
-        | Thing::FreeAddress(_)
-        | Thing::FreeLinkLocal(..)
-        | Thing::Executable(_)
-        | Thing::User(_) => true,
-        Thing::Directory(_) | Thing::Device(_) | Thing::Unmounted(_) => true,
-        Thing::Secret(_) | Thing::Certificates(_) | Thing::FreePort(_) | Thing::Tun => true,
-        Thing::Image(_) | Thing::Path(_) => true,
-        Thing::Script(_) | Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } => false,
+/// The outcome of a heuristic check that has failed. Only a script or unit that is missing altogether is certain to fail a start.
+async fn suspected(prerequisite: &Prerequisite, (what, remedy): Problem) -> Outcome {
+    match start_blocker(prerequisite).await {
+        Some(_) => Outcome::Blocks(what, remedy),
+        None => Outcome::Unmet(what, remedy),
     }
 }
 
-/// A usable script may recommend timeouts.
-async fn examine_script(need: &Need, path: &str) -> Result<Examination, Problem> {
-    local::check(&need.thing).await?;
-    let advice = script::timeouts(path).await.into_iter().map(|(key, time)| need.advises(key, time)).collect();
-    Ok(Examination { findings: Vec::new(), advice })
-}
-
-/// A readable secret may deserve warnings.
-async fn examine_secret(need: &Need, path: &str) -> Result<Examination, Problem> {
-    let content = readable(path).await?;
-    let mut findings = Vec::new();
-    for (what, remedy) in &secrets::warnings(path, &content).await {
-        findings.push(NodeProblem::warning(need.resource.clone(), need.key, what, remedy));
-    }
-    Ok(with_findings(findings))
-}
-
-/// Reports the ID of an available image, which must be the same on all nodes.
-async fn examine_image(need: &Need, name: &str) -> Result<Examination, Problem> {
-    match image::id(name).await? {
-        Some(id) => Ok(with_findings(vec![NodeProblem::image(need, &id)])),
-        None => Ok(Examination::default()),
-    }
+async fn secret_risks(path: &str) -> Result<Vec<Outcome>, Problem> {
+    let warnings = secrets::warnings(path, &readable(path).await?).await;
+    Ok(warnings.into_iter().map(|(what, remedy)| Outcome::Risk(what.to_string(), remedy.to_string())).collect())
 }
 
 async fn check_certificates(path: &str) -> Result<(), Problem> {
@@ -184,7 +165,7 @@ async fn ping_warning(package: &Package) -> Option<NodeProblem> {
 /// Whether `init` adopts this timeout for the check of an OCF agent or script. A definition does not record where its timeouts
 /// come from. An agent gets this process's environment.
 pub(crate) async fn is_adopted_timeout(program: &str, is_ocf: bool, limit: Millis) -> bool {
-    if limit <= check::TIMEOUT_DEFAULT {
+    if limit <= TIMEOUT_DEFAULT {
         return false;
     }
     if is_ocf {
@@ -192,10 +173,6 @@ pub(crate) async fn is_adopted_timeout(program: &str, is_ocf: bool, limit: Milli
     } else {
         script::timeouts(program).await.contains(&("check", limit))
     }
-}
-
-fn with_findings(findings: Vec<NodeProblem>) -> Examination {
-    Examination { findings, advice: Vec::new() }
 }
 
 /// The result of a check that has failed.
@@ -206,7 +183,17 @@ fn unmet(what: impl Into<String>, remedy: impl Into<String>) -> Result<(), Probl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::package::parse;
+    use crate::package::{needs, parse};
+
+    async fn examine(package: &Package) -> Examination {
+        let mut examination = Examination::default();
+        for requirement in needs(package) {
+            for outcome in check(&requirement, Occasion::Request).await {
+                examination.add(&requirement, outcome);
+            }
+        }
+        examination
+    }
 
     #[tokio::test]
     async fn all_missing_prerequisites_are_reported_together() {

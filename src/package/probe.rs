@@ -1,4 +1,4 @@
-//! Harmless tests of whether a node could start a package. A [`Need`] is only looked up, whereas a probe exercises
+//! Harmless tests of whether a node could start a package. A prerequisite is only looked up, whereas a probe exercises
 //! something.
 
 use std::net::SocketAddr;
@@ -8,21 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::kind::{Hold, Replicated, Steering};
 use super::uuid::{self, Search};
-use super::{
-    Need, NodeName, NodeProblem, On, Package, ProgramResource, Resource, ResourceName, Thing, addresses, needs,
-};
-
-/// One test for one resource.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Probe {
-    pub(crate) resource: ResourceName,
-    pub(crate) key: &'static str,
-    pub(crate) test: ProbeTest,
-}
+use super::{NodeName, On, Package, ProgramResource, Requirement, Resource, ResourceName, addresses};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeTest {
+pub(crate) enum Probe {
     Namespaces,
     Nftables,
     /// IPv6 is enabled on the interface with this name.
@@ -35,8 +24,6 @@ pub(crate) enum ProbeTest {
     Filesystem(String),
     /// The server of a network mount accepts connections at this host and port.
     Server(String, u16),
-    /// A requirement whose check runs a program.
-    Examine(Need),
     /// No other process listens where the health check expects the service.
     Port(SocketAddr),
     /// No other process listens where the service does on its owner. `may_be_freed` if a takeover would first stop a package.
@@ -94,51 +81,6 @@ impl Listener {
     }
 }
 
-/// The result of a [`Probe`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ProbeOutcome {
-    /// The requirement is met.
-    Passed,
-    /// The problem and its remedy.
-    Failed(String, String),
-    /// Why the probe is inconclusive.
-    Unknown(String),
-}
-
-impl Probe {
-    /// The test that a standby leaves a port free for a resource.
-    pub(crate) fn listener(resource: ResourceName, wanted: Listener, may_be_freed: bool) -> Self {
-        Self { resource, key: "kind", test: ProbeTest::Listener { wanted, may_be_freed } }
-    }
-
-    /// Whether the probe can keep one of the package's filesystems or devices open.
-    pub(crate) fn may_use_storage(&self) -> bool {
-        matches!(self.test, ProbeTest::Validate { .. } | ProbeTest::Uuid(_))
-    }
-
-    pub(crate) fn finding(&self, outcome: ProbeOutcome) -> Option<NodeProblem> {
-        let resource = self.resource.clone();
-        match outcome {
-            ProbeOutcome::Passed => None,
-            ProbeOutcome::Failed(what, remedy) => {
-                // The service may share the port, or stop the other process first.
-                let prevents_start = !matches!(self.test, ProbeTest::Listener { .. });
-                Some(NodeProblem { resource, key: self.key.to_owned(), what, remedy, wrong: false, prevents_start })
-            }
-            ProbeOutcome::Unknown(why) => {
-                let what = format!("cannot verify '{resource}': {why}");
-                Some(NodeProblem::warning(
-                    resource,
-                    self.key,
-                    &what,
-                    "only a start of the package on this node can verify it",
-                ))
-            }
-        }
-    }
-}
-
 /// A node's relation to the package.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeRole<'p> {
@@ -150,7 +92,7 @@ pub(crate) enum NodeRole<'p> {
 }
 
 /// The probes of a package on a node. `bases` are the packages that it must run with.
-pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, role: NodeRole<'_>) -> Vec<Probe> {
+pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, role: NodeRole<'_>) -> Vec<Requirement> {
     let names = |own: &Package| -> Vec<String> {
         bases.iter().flat_map(|base| &base.resources).chain(&own.resources).filter_map(exclusive_name).collect()
     };
@@ -161,7 +103,7 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, rol
     }
     let mut all = Vec::new();
     for resource in &package.resources {
-        let mut add = |key, test| all.push(Probe { resource: resource.name.clone(), key, test });
+        let mut add = |key, probe| all.push(Requirement::probe(resource.name.clone(), key, probe));
         let in_context = |mut program: ProgramResource| {
             let own = [
                 ("NAME", package.name.as_str()),
@@ -173,44 +115,44 @@ pub(crate) fn probes(package: &Package, bases: &[&Package], node: &NodeName, rol
             program
         };
         match resource.hold() {
-            Hold::Address(_) => add("kind", ProbeTest::Nftables),
-            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => add("kind", ProbeTest::Namespaces),
+            Hold::Address(_) => add("kind", Probe::Nftables),
+            Hold::Program(_) | Hold::Verbs(_) | Hold::Unit(_) | Hold::Replica(_) => add("kind", Probe::Namespaces),
             Hold::Mount(mount) if !mount.is_bind() => {
-                add("type", ProbeTest::Filesystem(mount.filesystem.clone()));
+                add("type", Probe::Filesystem(mount.filesystem.clone()));
                 if let Some((host, port)) = mount.server() {
-                    add("source", ProbeTest::Server(host.to_owned(), port));
+                    add("source", Probe::Server(host.to_owned(), port));
                 }
             }
             Hold::Reservation(_) | Hold::Volumes(_) | Hold::Mount(_) => {}
         }
         if let Some(ip) = resource.hold().address().filter(|ip| ip.address.is_ipv6() && !ip.device.is_empty()) {
-            add("device", ProbeTest::Ipv6(ip.device.clone()));
+            add("device", Probe::Ipv6(ip.device.clone()));
         }
         if !resource.options.source_for.is_empty() {
-            add("source_for", ProbeTest::SourceRoutes(resource.options.source_for.to_vec()));
+            add("source_for", Probe::SourceRoutes(resource.options.source_for.to_vec()));
         }
         if let Some(container) = resource.kind.container() {
-            add("image", ProbeTest::Podman(container.image.clone()));
+            add("image", Probe::Podman(container.image.clone()));
         } else if let Some(unit) = resource.hold().unit() {
-            add("unit", ProbeTest::Unit(unit_test(package, bases, resource, unit)));
+            add("unit", Probe::Unit(unit_test(package, bases, resource, unit)));
         }
         if let Some(Replicated::Drbd(drbd)) = resource.hold().replicated() {
-            add("resource", ProbeTest::Drbd(drbd.resource.clone()));
+            add("resource", Probe::Drbd(drbd.resource.clone()));
         }
         if let Some(mut program) = validate(resource).map(in_context) {
             // With this variable, the command would be taken for a process that has escaped from the resource.
             program.environment.remove("PKG_RESOURCE");
-            add("validate", ProbeTest::Validate { program, exclusive: exclusive.clone() });
+            add("validate", Probe::Validate { program, exclusive: exclusive.clone() });
         }
         if let (NodeRole::Owner(_), Some(search)) = (role, uuid::search(&package.resources, resource)) {
-            add("device", ProbeTest::Uuid(search));
+            add("device", Probe::Uuid(search));
         }
         if role == NodeRole::Standby {
             if let Some(Steering::Provider(cloud)) = resource.steering() {
-                add("command", ProbeTest::Provider(in_context(cloud.call("where"))));
+                add("command", Probe::Provider(in_context(cloud.call("where"))));
             }
             if let Some(address) = service_address(package, resource) {
-                add("check", ProbeTest::Port(address));
+                add("check", Probe::Port(address));
             }
         }
     }
@@ -223,13 +165,6 @@ fn unit_test(package: &Package, bases: &[&Package], resource: &Resource, unit: &
     let mut earlier = bases.iter().flat_map(|base| &base.resources).chain(earlier);
     let after = earlier.find(|other| other.kind.schema().has_processes && other.steering().is_none());
     UnitTest { unit: unit.to_owned(), mount_points, after: after.map(|other| other.name.clone()) }
-}
-
-/// The slow parts of `pkgctl check`, for repetition in the background.
-pub(crate) fn examinations(package: &Package) -> Vec<Probe> {
-    let slow =
-        needs(package).into_iter().filter(|need| matches!(need.thing, Thing::VolumeGroup(_) | Thing::Agent { .. }));
-    slow.map(|need| Probe { resource: need.resource.clone(), key: need.key, test: ProbeTest::Examine(need) }).collect()
 }
 
 fn exclusive_name(resource: &Resource) -> Option<String> {

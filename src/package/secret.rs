@@ -177,7 +177,7 @@ pub(crate) mod variables {
 #[cfg(test)]
 mod tests {
     use super::{Secret, variables};
-    use crate::package::{Package, Thing, needs, parse, to_toml};
+    use crate::package::{Package, Prerequisite, needs, parse, to_toml};
 
     fn program(environment: &str) -> String {
         format!(
@@ -193,8 +193,12 @@ mod tests {
         let json = serde_json::to_value(&package).unwrap();
         assert_eq!(json["resources"][0]["environment"], serde_json::json!({"A": {"file": "/a"}, "B": "b"}));
         assert_eq!(serde_json::from_value::<Package>(json).unwrap(), package);
-        let things: Vec<Thing> = needs(&package).into_iter().map(|need| need.thing).collect();
-        assert!(["/a", "/b"].iter().all(|path| things.contains(&Thing::Secret((*path).to_owned()))), "{things:?}");
+        let things: Vec<Prerequisite> =
+            needs(&package).into_iter().filter_map(|need| need.prerequisite().cloned()).collect();
+        assert!(
+            ["/a", "/b"].iter().all(|path| things.contains(&Prerequisite::Secret((*path).to_owned()))),
+            "{things:?}"
+        );
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub(crate) fn search(resources: &[Resource], resource: &Resource) -> Option<Sear
 mod tests {
     use super::*;
     use crate::package::kind::Guarantee;
-    use crate::package::{Package, Problems, Thing, check, needs, parse, restart_needed};
+    use crate::package::{Package, Prerequisite, Problems, check, needs, parse, restart_needed};
 
     const LUN: &str = "[[resource]]\nkind = \"lun\"\ndevice = \"/dev/sdx\"\n";
     const DRBD: &str = "[[resource]]\nkind = \"drbd\"\nresource = \"r0\"\n";
@@ -77,7 +77,11 @@ mod tests {
             assert_eq!(package.guarantee(mount), Guarantee::Storage);
             assert_eq!(check(&package), Vec::<String>::new());
             // A standby has no link to an inactive volume or a DRBD secondary.
-            assert!(needs(&package).iter().all(|need| need.thing != Thing::Device(format!("{DIRECTORY}12-ab"))));
+            assert!(
+                needs(&package)
+                    .iter()
+                    .all(|need| need.prerequisite() != Some(&Prerequisite::Device(format!("{DIRECTORY}12-ab"))))
+            );
         }
     }
 

@@ -14,7 +14,7 @@ use crate::engine::membership::fence::distrust::PowerTest;
 use crate::engine::membership::fence::levels::{by_level, combine};
 use crate::engine::model::command::Entry;
 use crate::engine::reporting::marker::Author;
-use crate::engine::{Command, Feature, NodeId, SessionId};
+use crate::engine::{Command, NodeId, SessionId};
 use crate::package::NodeName;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use crate::engine::apply::clip;
 use crate::engine::membership::fence::LeveledDevice;
 use crate::engine::membership::fence::call::{CODE_OFF, CODE_ON, CommandOutcome, FenceAsk, FenceVerb};
 use crate::engine::reporting::output::quoted;
-use crate::engine::{Feature, NodeId, VoterTime};
+use crate::engine::{NodeId, VoterTime};
 use crate::package::PackageName;
 
 /// Management controllers permit few sessions, and lock an account after repeated failed logins.

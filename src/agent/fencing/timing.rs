@@ -11,7 +11,7 @@ use crate::engine::membership::fence::LeveledDevice;
 use crate::engine::membership::fence::call::CommandOutcome;
 use crate::engine::model::command::Entry;
 use crate::engine::reporting::marker::Author;
-use crate::engine::{Command, Feature, NodeId, State, VoterTime};
+use crate::engine::{Command, NodeId, State, VoterTime};
 use crate::package::Millis;
 
 /// The result of [`Fencer::cut_power`].

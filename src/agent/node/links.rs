@@ -12,7 +12,7 @@ use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::apply::clip;
 use crate::engine::network::links::{LinkReport, Path};
-use crate::engine::{Command, Feature, NodeId, State};
+use crate::engine::{Command, NodeId, State};
 
 /// The pause between two rounds of probes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);

@@ -18,7 +18,7 @@ use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::{Task, Timer};
 use crate::engine::membership::peer_report::PeerReport;
-use crate::engine::{Command, Feature, NodeId, State, VoterTime};
+use crate::engine::{Command, NodeId, State, VoterTime};
 use crate::package::addresses;
 
 /// When the whole network fails, the keeper misses the members one after the other.

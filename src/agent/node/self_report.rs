@@ -9,7 +9,7 @@ use crate::engine::access::keys::KeyStep;
 use crate::engine::apply::matches_clipped;
 use crate::engine::model::state::{PackageEntry, Watchdog};
 use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
-use crate::engine::{Command, Feature, NodeId, Nonce, SessionId, State};
+use crate::engine::{Command, NodeId, Nonce, SessionId, State};
 use crate::keeper_protocol::LeaseView;
 
 /// A one-line status for systemd. `lease` is `None` while the keeper is disconnected.

@@ -12,7 +12,7 @@ use super::KeeperHost;
 use crate::agent::platform::Platform;
 use crate::engine::lifecycle::supervisor::CheckResult;
 use crate::package::kind::Hold;
-use crate::package::{Check, CheckMethod, Millis, Thing};
+use crate::package::{Check, CheckMethod, Millis, Prerequisite};
 use crate::resource::check::CheckFailure;
 use crate::resource::{Target, check};
 
@@ -49,7 +49,7 @@ pub(crate) async fn routine_finding<P: Platform>(keeper_host: &KeeperHost<P>, ta
         ) => Vec::new(),
     };
     for thing in needs {
-        if let Thing::Secret(path) | Thing::Certificates(path) = thing
+        if let Prerequisite::Secret(path) | Prerequisite::Certificates(path) = thing
             && let Err(why) = keeper_host.platform.read_secret(&path, true).await
         {
             return skip(keeper_host, target, check, &why).await;

@@ -13,7 +13,7 @@ use crate::agent::platform::Platform;
 use crate::engine::model::command::Entry;
 use crate::engine::reporting::marker::Author;
 use crate::engine::scheduling::placement::hook_failures::{HookResult, updated};
-use crate::engine::{Command, Feature, SessionId, State};
+use crate::engine::{Command, SessionId, State};
 use crate::package::kind::{Hook, NodeRole};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 use crate::raft::Consensus;

@@ -5,9 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use futures::channel::oneshot;
 use futures::future::{AbortHandle, Abortable};
 
-use super::KeeperHost;
-use crate::agent::platform::Platform;
-use crate::package::probe::{Probe, ProbeOutcome};
 use crate::package::{PackageName, ResourceName};
 
 /// The interruptible work on this node, and the stops in progress.
@@ -76,17 +73,5 @@ impl Interruptions {
             let _ = work.ended.await;
         }
         Stopping { _package: stop }
-    }
-}
-
-impl<P: Platform> KeeperHost<P> {
-    /// Runs a readiness probe, unless `may_reuse` permits a recent outcome.
-    pub(crate) async fn run_probe(&self, package: &PackageName, probe: &Probe, may_reuse: bool) -> ProbeOutcome {
-        let outcome = self.platform.run_probe(probe, may_reuse);
-        if !probe.may_use_storage() {
-            return outcome.await;
-        }
-        let outcome = self.ops.interruptions.run(package, None, outcome).await;
-        outcome.unwrap_or_else(|| ProbeOutcome::Unknown("a resource of the package is stopping".to_owned()))
     }
 }

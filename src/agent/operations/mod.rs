@@ -16,6 +16,7 @@ mod interrupt;
 mod lifecycle;
 mod replica;
 pub(super) mod replication;
+mod requirements;
 pub(super) mod secrets;
 mod steering;
 

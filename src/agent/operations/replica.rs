@@ -12,7 +12,7 @@ use crate::engine::lifecycle::supervisor::reason_to_stop;
 use crate::engine::model::command::Entry;
 use crate::engine::replication::{Change, Details, Group, Observation, Role, SyncState, promotion_blocker};
 use crate::engine::reporting::marker::Author;
-use crate::engine::{Command, Feature, LogIndex, State};
+use crate::engine::{Command, LogIndex, State};
 use crate::package::kind::{Replicated, ReplicationMode};
 use crate::raft::{Consensus, ProposeError};
 use crate::resource::replica::{self, Request};

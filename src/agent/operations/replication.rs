@@ -15,7 +15,7 @@ use crate::engine::replication::{
     Change, Details, FailedChecks, Group, Monitor, Observation, Orders, ServerSearch, controller_orders,
 };
 use crate::engine::reporting::marker::Author;
-use crate::engine::{Command, Feature, LogIndex, NodeId, Reply, SessionId, State, Token};
+use crate::engine::{Command, LogIndex, NodeId, Reply, SessionId, State, Token};
 use crate::package::{PackageName, ResourceName};
 use crate::raft::Consensus;
 use crate::resource::Place;

@@ -11,7 +11,7 @@ use crate::agent::keeper::KeeperConnection;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::{Task, Timer};
 use crate::engine::lifecycle::containment::{ContainmentReport, Hazard, HazardClass};
-use crate::engine::{Command, Feature, Level, LogIndex, NodeId, State, VoterTime};
+use crate::engine::{Command, Level, LogIndex, NodeId, State, VoterTime};
 use crate::keeper_protocol::RunningKind;
 use crate::package::PackageName;
 use crate::package::kind::Hold;

@@ -13,11 +13,13 @@ use crate::agent::operations::KeeperHost;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::apply::clip;
-use crate::engine::model::state::{Desired, Eligibility, PackageEntry, Phase};
+use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
 use crate::engine::scheduling::placement::readiness::{LISTENERS_MAX, Probed, RESULTS_MAX};
+use crate::engine::scheduling::placement::requirements::Held;
 use crate::engine::{Command, Feature, LogIndex, NodeId, State, VoterTime};
-use crate::package::probe::{Listener, Probe, ProbeOutcome, examinations};
-use crate::package::{Need, PackageName, ResourceName, Thing, needs};
+use crate::package::probe::Listener;
+use crate::package::{NodeProblem, Occasion, Outcome, Test};
+use crate::package::{PackageName, Requirement, ResourceName};
 
 /// The interval grows with the number of packages, which keeps the CPU usage constant.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -29,9 +31,9 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(1);
 /// What to check for one package.
 struct Subject {
     package: PackageName,
-    needs: Vec<Need>,
+    requirements: Vec<Requirement>,
     mount_points: Vec<String>,
-    probes: Vec<Probe>,
+    occasion: Occasion,
     /// The revision of the definition; none if this node will not have to start the package.
     revision: Option<LogIndex>,
     reported: Option<String>,
@@ -118,36 +120,27 @@ fn listeners<P: Platform>(platform: &P) -> BTreeMap<PackageName, Vec<(ResourceNa
 
 /// Requirements that packages share are checked once.
 async fn check<P: Platform>(keeper_host: &KeeperHost<P>, subjects: Vec<Subject>) -> Round {
-    let platform = &keeper_host.platform;
-    let mut met: Vec<Thing> = Vec::new();
+    let mut met: Vec<Test> = Vec::new();
     let mut round = Round::default();
-    for Subject { package, needs, mount_points, probes, revision, reported } in subjects {
+    for Subject { package, requirements, mount_points, occasion, revision, reported } in subjects {
         let mut problem = None;
-        for need in needs {
-            if met.contains(&need.thing) {
-                continue;
-            }
-            if let Some(finding) = platform.start_blocker(need.clone()).await {
-                if let Some(path) = need.path()
-                    && platform.leads_into(path, &mount_points).await
-                {
-                    continue;
-                }
-                problem = Some(clip(&finding.with_remedy()));
-                break;
-            }
-            met.push(need.thing);
-        }
         let mut unknown = None;
-        for probe in probes {
+        for requirement in requirements {
             if problem.is_some() {
                 break;
             }
-            match keeper_host.run_probe(&package, &probe, true).await {
-                ProbeOutcome::Unknown(why) => unknown = unknown.or(Some(clip(&why))),
-                outcome => match probe.finding(outcome) {
-                    Some(finding) if finding.prevents_start => problem = Some(clip(&finding.with_remedy())),
-                    finding => unknown = unknown.or(finding.map(|finding| clip(&finding.with_remedy()))),
+            if met.contains(&requirement.test) {
+                continue;
+            }
+            let outcomes = keeper_host.check_requirement(&package, &requirement, &mount_points, occasion).await;
+            match outcomes.into_iter().next() {
+                // A path may count as met only because it leads into this package's storage.
+                None if requirement.path().is_some() && !mount_points.is_empty() => {}
+                None => met.push(requirement.test),
+                Some(Outcome::Unknown(why)) => unknown = unknown.or(Some(clip(&why))),
+                Some(outcome) => match NodeProblem::of(&requirement, outcome) {
+                    Some(found) if found.prevents_start => problem = Some(clip(&found.with_remedy())),
+                    found => unknown = unknown.or(found.map(|found| clip(&found.with_remedy()))),
                 },
             }
         }
@@ -166,33 +159,27 @@ fn subjects(state: &State, node: NodeId) -> Vec<Subject> {
     let Some(member) = state.nodes.get(&node) else {
         return Vec::new();
     };
-    let is_owned = |entry: &PackageEntry| entry.is_owned_by(node);
-    let owned = state.packages.values().filter(|entry| is_owned(entry)).flat_map(|entry| needs(&entry.definition));
-    let is_exclusive = |thing: &Thing| {
-        matches!(thing, Thing::FreeAddress(_) | Thing::FreeLinkLocal(..) | Thing::Unmounted(_) | Thing::FreePort(_))
-    };
-    let held: Vec<Thing> = owned.map(|need| need.thing).filter(is_exclusive).collect();
+    let held = Held::by(state, node, Occasion::Background { is_standby: false });
     let subject = |(package, entry): (&PackageName, &PackageEntry)| {
-        let is_running = entry.is_running();
-        if is_owned(entry) && !is_running {
+        if entry.is_owned_by(node) && !entry.is_running() {
             return None;
         }
         let is_enabled =
             matches!(entry.eligibility.get(&member.name), Some(Eligibility::Eligible | Eligibility::Failed { .. }));
         let is_wanted = is_enabled && entry.desired == Desired::Running;
-        let (mut needs, provided) =
-            if is_wanted { (needs(&entry.definition), state.provided_by_bases(entry)) } else { Default::default() };
-        needs.retain(|need| !held.contains(&need.thing) && !provided.contains(need));
-        let mut probes = if is_wanted { state.probes(&entry.definition, node) } else { Vec::new() };
-        if is_wanted && entry.owner.is_some() && !is_owned(entry) {
-            probes.extend(examinations(&entry.definition));
+        let mut requirements = Vec::new();
+        if is_wanted {
+            let provided = state.provided_by_bases(entry);
+            requirements = state.requirements(&entry.definition, node, &held);
+            requirements.retain(|requirement| !provided.contains(requirement));
         }
+        let is_standby = entry.owner.is_some() && !entry.is_owned_by(node);
         let revision = is_wanted.then_some(entry.revision);
         Some(Subject {
             package: package.clone(),
-            needs,
+            requirements,
             mount_points: state.mount_points(&entry.definition),
-            probes,
+            occasion: Occasion::Background { is_standby },
             revision,
             reported: state.unready(package, node).map(str::to_owned),
         })

@@ -8,7 +8,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::reporting::recovery::{PendingKill, RestartReport};
-use crate::engine::{Command, Feature, State, VoterTime, WallMillis};
+use crate::engine::{Command, State, VoterTime, WallMillis};
 use crate::package::Resource;
 
 impl Runner {

@@ -7,7 +7,6 @@ use crate::agent::platform::Platform;
 use crate::agent::schedule::Task;
 use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
 use crate::engine::lifecycle::rollout::Stage;
-use crate::engine::model::state::Phase;
 use crate::engine::replication::Group;
 use crate::engine::{Command, State};
 use crate::package::On;

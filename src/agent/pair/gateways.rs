@@ -15,7 +15,7 @@ use crate::agent::event_loop::Event;
 use crate::agent::node::{any_answers, cluster_addresses, ping_targets};
 use crate::agent::platform::Platform;
 use crate::api::types::two_node::GatewayTest;
-use crate::engine::{Feature, NodeId, VoterTime};
+use crate::engine::{NodeId, VoterTime};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const INTERVAL_IN_FAULT: Duration = Duration::from_secs(1);

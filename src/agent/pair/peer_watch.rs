@@ -12,7 +12,7 @@ use crate::agent::platform::Platform;
 use crate::engine::membership::fence;
 use crate::engine::membership::fence::turns::MEASURE_AHEAD;
 use crate::engine::membership::two_node::SILENCE_MIN;
-use crate::engine::{Feature, NodeId, State, VoterTime};
+use crate::engine::{NodeId, State, VoterTime};
 use crate::keeper_protocol::{Op, OperationOutcome};
 use crate::raft::Unfit;
 

@@ -25,7 +25,7 @@ use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::reporting::drift::FileReport;
 use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::scheduling::planner::{Note, outdated_members};
-use crate::engine::{Command, Feature, Level, LogIndex, NodeId, Reply, State, WallMillis};
+use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
 use crate::net::identity::credentials::fingerprint_pem;
 use crate::net::token::JoinToken;
 use crate::package::{Millis, NodeName, Package, PackageName, ResourceName};

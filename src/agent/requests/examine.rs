@@ -4,16 +4,20 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::future::{join, join_all};
+
 use crate::agent::Agent;
 use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::platform::Platform;
 use crate::api::types::Examined;
 use crate::engine::network::steering;
-use crate::engine::{Feature, NodeId, State};
+use crate::engine::scheduling::placement::requirements::Held;
+use crate::engine::{NodeId, State};
+use crate::package::Occasion;
 use crate::package::conflict::find_conflicts;
+use crate::package::examination::Meaning;
 use crate::package::kind::DELAY_KEY;
-use crate::package::need::Meaning;
-use crate::package::{Conflict, Examination, NodeProblem, Package, ResourceName, Thing, addresses, needs};
+use crate::package::{Conflict, Examination, NodeProblem, Package, ResourceName, addresses};
 
 /// Slightly longer than a node's timeout for each of its checks.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -54,7 +58,7 @@ impl<P: Platform> Agent<P> {
         });
         // Without a leader, fall back to the local state.
         let current = self.consensus.catch_up(CURRENT_WITHIN);
-        let (mut nodes, _) = futures::future::join(futures::future::join_all(asked), current).await;
+        let (mut nodes, _) = join(join_all(asked), current).await;
         compare_images(&mut nodes);
         let cluster_conflicts = self.consensus.read(|state| cluster_conflicts(state, &package));
         for node in nodes.iter_mut() {
@@ -65,65 +69,56 @@ impl<P: Platform> Agent<P> {
 
     /// Checks the package on this node. Addresses, mounts and ports that this node's packages hold are not reported.
     pub(crate) async fn examine_here(&self, package: Package) -> Examination {
-        let held: Vec<ResourceName> = {
-            let held = addresses(&package).filter(|(_, address)| self.holds(*address));
-            held.map(|(resource, _)| resource.clone()).collect()
-        };
-        let mounted: Vec<ResourceName> = {
-            let all = needs(&package).into_iter().filter(|need| self.is_in_use_by_package(&need.thing));
-            all.map(|need| need.resource).collect()
-        };
-        let is_follower =
-            package.replicated().is_some_and(|(_, service)| service.capabilities().followers.contains(&self.name));
-        let probes = self.consensus.read(|state| state.probes(&package, self.me));
-        let outcomes = probes.iter().map(|probe| self.keeper_host.run_probe(&package.name, probe, false));
-        let outcomes = futures::future::join_all(outcomes);
-        let examination = self.platform.examine(package.clone(), self.consensus.read(cluster_addresses));
-        let (mut examination, outcomes) = futures::future::join(examination, outcomes).await;
-        let mount_points = self.consensus.read(|state| state.mount_points(&package));
-        for need in needs(&package) {
-            let is_about = |finding: &NodeProblem| finding.resource == need.resource && finding.key == need.key;
-            if let Some(path) = need.path()
-                && examination.findings.iter().any(is_about)
-                && self.platform.leads_into(path, &mount_points).await
-            {
-                examination.findings.retain(|finding| !is_about(finding));
+        let (held, requirements, mount_points) = self.consensus.read(|state| {
+            let held = Held::by(state, self.me, Occasion::Request);
+            let requirements = state.requirements(&package, self.me, &held);
+            (held, requirements, state.mount_points(&package))
+        });
+        let checks = requirements.iter().map(|requirement| {
+            self.keeper_host.check_requirement(&package.name, requirement, &mount_points, Occasion::Request)
+        });
+        let (outcomes, whole) = join(join_all(checks), self.examine_as_whole(&package, &held)).await;
+        let (lookups, probes): (Vec<_>, Vec<_>) =
+            requirements.iter().zip(outcomes).partition(|(requirement, _)| requirement.prerequisite().is_some());
+
+        let mut examination = Examination::default();
+        for (requirement, outcomes) in lookups {
+            for outcome in outcomes {
+                examination.add(requirement, outcome);
             }
         }
-        examination.findings.retain(|finding| match finding.key.as_str() {
-            "address" => !held.contains(&finding.resource),
-            "device" | "mount" | "port" => !mounted.contains(&finding.resource),
-            DELAY_KEY => !is_follower,
-            _ => true,
-        });
-        for finding in probes.iter().zip(outcomes).filter_map(|(probe, outcome)| probe.finding(outcome)) {
+        examination.findings.extend(whole.findings);
+        examination.advice.extend(whole.advice);
+        // A device that is already mounted at the package's mount point yields the same finding for two keys.
+        examination
+            .findings
+            .dedup_by(|later, earlier| later.resource == earlier.resource && later.what == earlier.what);
+        for (requirement, outcomes) in probes {
             // A missing file also fails the probes that use it.
-            if !examination.findings.iter().any(|known| known.prevents_start && known.resource == finding.resource) {
-                examination.findings.push(finding);
+            if examination.findings.iter().any(|known| known.prevents_start && known.resource == requirement.resource) {
+                continue;
+            }
+            for outcome in outcomes {
+                examination.add(requirement, outcome);
             }
         }
         examination
     }
 
-    /// Whether one of this node's packages uses the mount or port, according to its last report.
-    fn is_in_use_by_package(&self, thing: &Thing) -> bool {
-        let (Thing::Unmounted(_) | Thing::FreePort(_)) = thing else { return false };
-        self.consensus.read(|state| {
-            let mut owned = state.packages.values().filter(|p| p.is_owned_by(self.me));
-            owned.any(|entry| {
-                let reports = entry.report.iter().flat_map(|report| &report.resources);
-                let up: Vec<_> = reports.filter(|one| one.state.is_up_or_failed()).map(|one| &one.name).collect();
-                needs(&entry.definition).iter().any(|need| need.thing == *thing && up.contains(&&need.resource))
-            })
-        })
-    }
-
-    /// Whether a package that this node owns has the address.
-    fn holds(&self, address: IpAddr) -> bool {
-        self.consensus.read(|state| {
-            let mut owned = state.packages.values().filter(|p| p.is_owned_by(self.me));
-            owned.any(|entry| addresses(&entry.definition).any(|(_, held)| held == address))
-        })
+    /// The findings that belong to no single requirement.
+    async fn examine_as_whole(&self, package: &Package, held: &Held) -> Examination {
+        let mut examination = self.platform.examine(package.clone(), self.consensus.read(cluster_addresses)).await;
+        let is_held = |name: &ResourceName| {
+            addresses(package).any(|(resource, address)| resource == name && held.has_address(address))
+        };
+        let is_follower =
+            package.replicated().is_some_and(|(_, service)| service.capabilities().followers.contains(&self.name));
+        examination.findings.retain(|finding| match finding.key.as_str() {
+            "address" => !is_held(&finding.resource),
+            DELAY_KEY => !is_follower,
+            _ => true,
+        });
+        examination
     }
 
     async fn examine_on(&self, node: NodeId, is_up: bool, package: &Package) -> Result<Examination, String> {

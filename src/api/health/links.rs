@@ -12,7 +12,7 @@ use crate::api::types::networks::{LinkState, LinkStatus, Networks};
 use crate::engine::model::state::Node;
 use crate::engine::network::links::{LINKS_MAX, LinkReport, Obstacle, Path, PathState, Retention};
 use crate::engine::reporting::notice::Severity;
-use crate::engine::{Feature, NodeId, State};
+use crate::engine::{NodeId, State};
 
 const WAIT: &str = "wait a few seconds; the change needs quorum";
 
@@ -194,9 +194,8 @@ fn working(report: &LinkReport) -> impl Iterator<Item = &Path> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::local::Local;
+
     use crate::engine::apply::tests::Log;
-    use crate::engine::{FOUNDER, Level};
 
     /// Three nodes with a direct cable between each two, of which the one in `cut` has failed.
     fn mesh(cut: Option<u8>) -> State {

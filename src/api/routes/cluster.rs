@@ -15,7 +15,7 @@ use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest};
 use crate::engine::apply::removal_waits_for_nobody;
 use crate::engine::model::state::State as ClusterState;
-use crate::engine::{Command, Feature, NodeId, SessionId};
+use crate::engine::{Command, NodeId, SessionId};
 use crate::package::{Millis, PackageName};
 use crate::raft::PeerProgress;
 

@@ -12,10 +12,10 @@ use futures::{StreamExt, stream};
 use super::body::By;
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
-use crate::engine::model::state::{Desired, PackageEntry, Phase, State};
+use crate::engine::model::state::{Desired, PackageEntry, State};
 use crate::engine::scheduling::dependencies::dependents;
 use crate::engine::scheduling::placement::{Obstacle, eligible};
-use crate::engine::{Command, Feature, NodeId, Token};
+use crate::engine::{Command, NodeId, Token};
 use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// Packages that are examined at the same time.

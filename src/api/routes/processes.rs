@@ -11,7 +11,7 @@ use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::operations::{Namespace, ReloadRequest, Reloaded};
 use crate::engine::model::state::{PackageEntry, ResourceReport, State as ClusterState};
-use crate::engine::{Feature, NodeId, Rejected};
+use crate::engine::{NodeId, Rejected};
 use crate::package::parse::signal;
 use crate::package::{NodeName, On, PackageName, Resource, ResourceName};
 

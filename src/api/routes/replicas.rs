@@ -15,9 +15,9 @@ use crate::engine::model::command::StopScope;
 use crate::engine::replication::{AdoptionKind, Change, Group, ReplicaView, replicas};
 use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
+use crate::package::examination::Meaning;
 use crate::package::kind::Capabilities;
 use crate::package::kind::{DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, TARGET_KEY, VERSION_KEY};
-use crate::package::need::Meaning;
 use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// Each attempt takes up to 10 s, and continues the inspection that the previous one has started.

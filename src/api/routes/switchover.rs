@@ -19,7 +19,7 @@ use crate::engine::model::state::PackageEntry;
 use crate::engine::replication::{Role, replicas};
 use crate::engine::scheduling::dependencies::priority;
 use crate::engine::scheduling::forecast::{Scenario, forecast, pending};
-use crate::engine::{Command, Feature, NodeId};
+use crate::engine::{Command, NodeId};
 use crate::package::{NodeName, PackageName};
 
 /// Attempts to move one package. A target may begin to shut down just after it was chosen.

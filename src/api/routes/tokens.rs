@@ -11,7 +11,7 @@ use crate::api::types::credentials::TokenView;
 use crate::api::types::{Changed, IssuedToken};
 use crate::engine::access::credentials::{CredentialChange, Issuer, TOKEN_ID_CHARS};
 use crate::engine::access::operator::ClientName;
-use crate::engine::{Command, Feature, WallMillis};
+use crate::engine::{Command, WallMillis};
 use crate::net::http::Caller;
 use crate::net::identity::Subject;
 use crate::net::identity::credentials::CertificateFacts;

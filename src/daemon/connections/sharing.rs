@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, mpsc};
 use super::{author, successor};
 use crate::engine::base::codec;
 use crate::engine::network::connections::{List, Tracker};
-use crate::engine::{Feature, NodeId, Nonce, State, Token};
+use crate::engine::{NodeId, Nonce, State, Token};
 use crate::net::peers::{BODY_MAX_BYTES, TlsPeers};
 use crate::net::random;
 use crate::raft::peers::{PeerCall, Peers};

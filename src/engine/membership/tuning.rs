@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{Feature, Level, Profile};
+use crate::engine::Profile;
 use crate::package::{Millis, NodeName};
 
 /// One node's measurements.

@@ -18,9 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::replication::Change;
 use crate::engine::reporting::reason::Reason;
 use crate::engine::{Command, Profile, State};
-use crate::package::conflict::share_link_local;
-use crate::package::kind::Replicated;
-use crate::package::{CheckMethod, Package, Resource, Thing, uuid};
+use crate::package::{Package, Resource};
 
 /// The feature level of a binary or a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -382,7 +380,6 @@ mod tests {
     use strum::VariantArray;
 
     use super::*;
-    use crate::package::kind;
 
     /// Moving a feature to another level would make a replayed log produce another state.
     #[test]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Details, FileComparison, Group, Role, SLOT_PREFIX, Shortfall, SyncState};
-use crate::engine::{Feature, NodeId};
+use crate::engine::NodeId;
 
 /// Differences after which a failover refuses clients or breaks archiving, subscribers, queries or indexes.
 const CRITICAL_SETTINGS: [&str; 9] = [

@@ -1,12 +1,11 @@
 //! Decides whether a package serves its clients. `status`, the Nagios plugin, the metrics, the notifications of outages, `doctor`
 //! and the web UI all report this verdict, and quote [`PackageView::headline`] as its cause. It never stops or moves a package.
 
+use crate::engine::State;
 use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport, is_in_transition, resources_on};
 use crate::engine::model::state::{Desired, Ownership, PackageEntry, ResourceState};
-use crate::engine::reporting::marker::Marker;
 use crate::engine::reporting::view::{PackageView, StateWord, access_problem, package_view};
 use crate::engine::scheduling::dependencies::bases;
-use crate::engine::{Feature, State};
 use crate::package::On;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

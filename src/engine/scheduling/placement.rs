@@ -14,6 +14,7 @@ mod obstacle;
 mod ranking;
 mod reachability;
 pub(crate) mod readiness;
+pub(crate) mod requirements;
 
 use itertools::Itertools;
 

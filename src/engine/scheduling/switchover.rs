@@ -10,7 +10,7 @@ use crate::engine::model::state::{Eligibility, PackageEntry};
 use crate::engine::scheduling::dependencies::{bases, colocated_bases, companions};
 use crate::engine::scheduling::retry::{Failures, is_over};
 use crate::engine::{Feature, NodeId, SessionId, State, WallMillis};
-use crate::package::{Millis, Need, NodeName, PackageName, Thing, needs};
+use crate::package::{Millis, NodeName, PackageName, Prerequisite, Requirement, needs};
 
 /// After a failed switchover, automatic moves avoid the target for this long. The time doubles with each further failure.
 pub(in crate::engine) const BACKOFF_MIN: Millis = Millis(5 * 60_000);
@@ -46,7 +46,7 @@ impl Origin {
 
 impl State {
     /// Why `node` cannot start the package, according to its latest report.
-    pub(crate) fn unready(&self, package: &PackageName, node: NodeId) -> Option<&str> {
+    pub fn unready(&self, package: &PackageName, node: NodeId) -> Option<&str> {
         self.switchovers.get(package)?.unready.get(&node).map(String::as_str)
     }
 
@@ -127,7 +127,7 @@ impl State {
 
     /// Requirements that a standby cannot meet in advance because a package named in `with` provides them, such as a
     /// program on that package's filesystem.
-    pub(crate) fn provided_by_bases(&self, entry: &PackageEntry) -> Vec<Need> {
+    pub(crate) fn provided_by_bases(&self, entry: &PackageEntry) -> Vec<Requirement> {
         let bases = colocated_bases(self, entry);
         if bases.is_empty() {
             return Vec::new();
@@ -135,7 +135,9 @@ impl State {
         let mut together = entry.definition.clone();
         together.resources.splice(0..0, bases.iter().rev().flat_map(|base| base.definition.resources.iter().cloned()));
         let remaining = needs(&together);
-        let is_provided = |need: &Need| !matches!(need.thing, Thing::Agent { .. }) && !remaining.contains(need);
+        let is_provided = |need: &Requirement| {
+            !matches!(need.prerequisite(), Some(Prerequisite::Agent { .. })) && !remaining.contains(need)
+        };
         needs(&entry.definition).into_iter().filter(is_provided).collect()
     }
 }

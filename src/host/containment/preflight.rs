@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use super::{copies, host_commands};
 use crate::host::clock::boot_now;
 use crate::host::units::inspect;
+use crate::package::examination::OUTDATED_UNIT_KEY;
 use crate::package::kind::Hold;
-use crate::package::need::OUTDATED_UNIT_KEY;
 use crate::package::{Advice, Examination, NodeProblem, Package, Resource};
 use crate::resource::launch::{Launch, daemon_problem};
 

@@ -7,7 +7,7 @@ use crate::host::units::bond::DROP_IN;
 use crate::host::units::files;
 use crate::host::units::programs::Programs;
 use crate::package::kind::{Hold, Verb, Verbs};
-use crate::package::{Package, Thing, needs};
+use crate::package::{Package, Prerequisite, needs};
 
 /// Where `systemctl set-property` stores lasting settings.
 const CONTROL_DIR: &str = "/etc/systemd/system.control";
@@ -45,24 +45,28 @@ pub(crate) enum Source {
 /// parameters name.
 pub(crate) fn named_by(package: &Package) -> BTreeSet<Source> {
     let mut sources = BTreeSet::new();
-    for need in needs(package) {
-        match need.thing {
-            Thing::Executable(path) | Thing::Script(path) | Thing::Certificates(path) => {
+    for prerequisite in needs(package).iter().filter_map(|need| need.prerequisite().cloned()) {
+        match prerequisite {
+            Prerequisite::Executable(path) | Prerequisite::Script(path) | Prerequisite::Certificates(path) => {
                 sources.insert(Source::File(path));
             }
-            Thing::Agent { agent, .. } => {
+            Prerequisite::Agent { agent, .. } => {
                 sources.extend(agent.command(Verb::Start).into_iter().take(1).map(Source::File))
             }
-            Thing::Unit(unit) => sources.extend([Source::Unit(unit)]),
-            Thing::Interface(_)
-            | Thing::FreeAddress(_)
-            | Thing::FreeLinkLocal(..)
-            | Thing::User(_)
-            | Thing::Directory(_) => {}
-            Thing::Device(_) | Thing::Unmounted(_) | Thing::VolumeGroup(_) | Thing::FreePort(_) | Thing::Tun => {}
-            Thing::Image(_) | Thing::Path(_) => {}
+            Prerequisite::Unit(unit) => sources.extend([Source::Unit(unit)]),
+            Prerequisite::Interface(_)
+            | Prerequisite::FreeAddress(_)
+            | Prerequisite::FreeLinkLocal(..)
+            | Prerequisite::User(_)
+            | Prerequisite::Directory(_) => {}
+            Prerequisite::Device(_)
+            | Prerequisite::Unmounted(_)
+            | Prerequisite::VolumeGroup(_)
+            | Prerequisite::FreePort(_)
+            | Prerequisite::Tun => {}
+            Prerequisite::Image(_) | Prerequisite::Path(_) => {}
             // Each node may have its own credentials.
-            Thing::Secret(_) => {}
+            Prerequisite::Secret(_) => {}
         }
     }
     let values = package.resources.iter().flat_map(|one| one.passed_on());

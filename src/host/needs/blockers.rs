@@ -4,35 +4,34 @@ use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, Problem, local, readable};
 use crate::host::units;
+use crate::package::Prerequisite;
 use crate::package::kind::{Verb, Verbs};
-use crate::package::{Need, NodeProblem, Thing};
 
-/// Why a start would fail for lack of `need`. `None` if it is met, or if that cannot be determined in time.
-pub(crate) async fn start_blocker(need: &Need) -> Option<NodeProblem> {
-    let (what, remedy) = timeout(CHECK_TIMEOUT, find_problem(&need.thing)).await.ok()??;
-    Some(NodeProblem { prevents_start: true, ..need.lacks(what, remedy) })
+/// Why a start would fail. `None` if the prerequisite is met, or if that cannot be determined in time.
+pub(super) async fn start_blocker(prerequisite: &Prerequisite) -> Option<Problem> {
+    timeout(CHECK_TIMEOUT, find_problem(prerequisite)).await.ok()?
 }
 
-async fn find_problem(thing: &Thing) -> Option<Problem> {
+async fn find_problem(thing: &Prerequisite) -> Option<Problem> {
     match thing {
-        Thing::Unit(unit) => units::unavailable(unit).await,
-        Thing::Script(path) => local::check(&Thing::Executable(path.clone())).await.err(),
-        Thing::Agent { agent, .. } => {
+        Prerequisite::Unit(unit) => units::unavailable(unit).await,
+        Prerequisite::Script(path) => local::check(&Prerequisite::Executable(path.clone())).await.err(),
+        Prerequisite::Agent { agent, .. } => {
             let path = agent.command(Verb::Probe).into_iter().next()?;
-            local::check(&Thing::Executable(path)).await.err()
+            local::check(&Prerequisite::Executable(path)).await.err()
         }
-        Thing::Secret(path) | Thing::Certificates(path) => readable(path).await.err(),
-        Thing::VolumeGroup(_) | Thing::Image(_) => None,
-        Thing::Interface(_)
-        | Thing::FreeAddress(_)
-        | Thing::FreeLinkLocal(..)
-        | Thing::FreePort(_)
-        | Thing::Tun
-        | Thing::Executable(_)
-        | Thing::User(_)
-        | Thing::Directory(_)
-        | Thing::Path(_)
-        | Thing::Device(_)
-        | Thing::Unmounted(_) => local::check(thing).await.err(),
+        Prerequisite::Secret(path) | Prerequisite::Certificates(path) => readable(path).await.err(),
+        Prerequisite::VolumeGroup(_) | Prerequisite::Image(_) => None,
+        Prerequisite::Interface(_)
+        | Prerequisite::FreeAddress(_)
+        | Prerequisite::FreeLinkLocal(..)
+        | Prerequisite::FreePort(_)
+        | Prerequisite::Tun
+        | Prerequisite::Executable(_)
+        | Prerequisite::User(_)
+        | Prerequisite::Directory(_)
+        | Prerequisite::Path(_)
+        | Prerequisite::Device(_)
+        | Prerequisite::Unmounted(_) => local::check(thing).await.err(),
     }
 }

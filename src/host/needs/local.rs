@@ -15,38 +15,40 @@ use crate::blocking;
 use crate::host::mounts::{self, Mounted};
 use crate::host::users::{self, UserError};
 use crate::host::{arp_ignore, block};
-use crate::package::Thing;
+use crate::package::Prerequisite;
 
 /// Runs a check on a thread, because any of them can hang on a filesystem or server. One that cannot be run passes.
-pub(super) async fn check(thing: &Thing) -> Result<(), Problem> {
+pub(super) async fn check(thing: &Prerequisite) -> Result<(), Problem> {
     let thing = thing.clone();
     blocking::run(format!("{thing:?}"), move || check_blocking(&thing)).await.unwrap_or(Ok(()))
 }
 
 /// Runs a check on this thread.
-pub(super) fn check_blocking(thing: &Thing) -> Result<(), Problem> {
+pub(super) fn check_blocking(thing: &Prerequisite) -> Result<(), Problem> {
     match thing {
-        Thing::Interface(interface) => steering::interface(interface),
-        Thing::FreePort(port) => steering::free_port(*port),
-        Thing::Tun => steering::tun(),
-        Thing::FreeAddress(address) => check_free_address(*address, None),
-        Thing::FreeLinkLocal(address, interface) => check_free_address(*address, Some(interface)),
-        Thing::Executable(path) => {
+        Prerequisite::Interface(interface) => steering::interface(interface),
+        Prerequisite::FreePort(port) => steering::free_port(*port),
+        Prerequisite::Tun => steering::tun(),
+        Prerequisite::FreeAddress(address) => check_free_address(*address, None),
+        Prerequisite::FreeLinkLocal(address, interface) => check_free_address(*address, Some(interface)),
+        Prerequisite::Executable(path) => {
             check_mount_program(path)?;
             check_executable(path)
         }
-        Thing::Script(path) => {
+        Prerequisite::Script(path) => {
             check_executable(path)?;
             script::check_status_action(path)
         }
-        Thing::User(user) => check_user(user),
-        Thing::Path(path) => check_path(path),
-        Thing::Directory(path) => check_directory(path),
-        Thing::Device(path) => check_device(path),
-        Thing::Unmounted(path) => check_unmounted(path),
+        Prerequisite::User(user) => check_user(user),
+        Prerequisite::Path(path) => check_path(path),
+        Prerequisite::Directory(path) => check_directory(path),
+        Prerequisite::Device(path) => check_device(path),
+        Prerequisite::Unmounted(path) => check_unmounted(path),
         // These have asynchronous checks.
-        Thing::Secret(_) | Thing::Certificates(_) => Ok(()),
-        Thing::Unit(_) | Thing::VolumeGroup(_) | Thing::Agent { .. } | Thing::Image(_) => Ok(()),
+        Prerequisite::Secret(_) | Prerequisite::Certificates(_) => Ok(()),
+        Prerequisite::Unit(_) | Prerequisite::VolumeGroup(_) | Prerequisite::Agent { .. } | Prerequisite::Image(_) => {
+            Ok(())
+        }
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -10,11 +9,9 @@ use nix::errno::Errno;
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use tokio::sync::RwLock;
-use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, image, links};
 use crate::blocking;
-use crate::engine::BootTime;
 use crate::engine::membership::fence::call::CommandOutcome;
 use crate::engine::membership::fence::secret::secrets_of;
 use crate::engine::reporting::output::quoted;
@@ -24,104 +21,70 @@ use crate::host::listeners::Listeners;
 use crate::host::netlink::nft::Nft;
 use crate::host::netlink::source::{family_of, routes_to};
 use crate::host::{secrets, users, uuid};
+use crate::package::Outcome::{self, Blocks, Met, Unknown};
 use crate::package::ProgramResource;
 use crate::package::kind::container::PODMAN;
-use crate::package::probe::ProbeOutcome::{self, Failed, Passed, Unknown};
-use crate::package::probe::{Listener, ProbeTest, Protocol};
+use crate::package::probe::{Listener, Probe, Protocol};
 use crate::package::secret::variables;
 use crate::package::uuid::Search;
 
 /// A command is killed, with its children, before the probe is abandoned.
 const COMMAND_WITHIN: Duration = CHECK_TIMEOUT.saturating_sub(Duration::from_secs(1));
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-const REPEAT_AFTER: Duration = Duration::from_secs(60);
-/// Providers limit the requests per hour, and OCF agents are slow.
-const COSTLY_REPEAT_AFTER: Duration = Duration::from_secs(300);
 /// Earlier versions lack `rm --time` and the log driver passthrough.
 const PODMAN_MAJOR_MIN: u32 = 4;
-
-/// The latest outcomes, and when they expire.
-static OUTCOMES: Mutex<Vec<(ProbeTest, ProbeOutcome, BootTime)>> = Mutex::new(Vec::new());
 
 /// Held while `validate` commands run. `nginx -t` briefly binds its ports, which is no conflict.
 static VALIDATING: RwLock<()> = RwLock::const_new(());
 
-/// Runs a probe, unless `may_reuse` permits a recent outcome.
-pub(crate) async fn run(test: ProbeTest, may_reuse: bool) -> ProbeOutcome {
-    let outcomes = || OUTCOMES.lock().unwrap_or_else(PoisonError::into_inner);
-    let now = boot_now();
-    // A unit's files are as cheap to look up as a program's, and are checked as often.
-    let may_reuse = may_reuse && !matches!(test, ProbeTest::Unit(_));
-    if let Some((_, outcome, _)) = outcomes().iter().find(|(of, _, until)| may_reuse && *of == test && now < *until) {
-        return outcome.clone();
-    }
-    let outcome =
-        timeout(CHECK_TIMEOUT, exercise(&test)).await.unwrap_or_else(|_| Unknown("the probe timed out".to_owned()));
-    let lifetime = match (&test, &outcome) {
-        (ProbeTest::Provider(_) | ProbeTest::Examine(_), Passed) => COSTLY_REPEAT_AFTER,
-        _ => REPEAT_AFTER,
-    };
-    let mut outcomes = outcomes();
-    // An error can contain a time or a process id, and each new text would be a log entry.
-    let outcome = match (outcomes.iter().find(|(of, ..)| may_reuse && *of == test), outcome) {
-        (Some((_, first @ Failed(..), _)), Failed(..)) | (Some((_, first @ Unknown(_), _)), Unknown(_)) => {
-            first.clone()
-        }
-        (_, outcome) => outcome,
-    };
-    outcomes.retain(|(of, _, until)| *of != test && now < *until + COSTLY_REPEAT_AFTER);
-    outcomes.push((test, outcome.clone(), now + lifetime));
-    outcome
-}
-
-async fn exercise(test: &ProbeTest) -> ProbeOutcome {
+pub(super) async fn exercise(test: &Probe) -> Outcome {
     let on_thread = match test {
-        ProbeTest::Namespaces => blocking::run("namespaces", namespaces).await,
-        ProbeTest::Nftables => blocking::run("nftables", nftables).await,
-        &ProbeTest::Port(address) => {
+        Probe::Namespaces => blocking::run("namespaces", namespaces).await,
+        Probe::Nftables => blocking::run("nftables", nftables).await,
+        &Probe::Port(address) => {
             let _exclusive = VALIDATING.write().await;
             blocking::run("listeners", move || port(address)).await
         }
-        &ProbeTest::Listener { wanted, may_be_freed } => {
+        &Probe::Listener { wanted, may_be_freed } => {
             let _exclusive = VALIDATING.write().await;
-            blocking::run("listeners", move || listener(wanted, may_be_freed)).await
+            blocking::run("listeners", move || match listener(wanted, may_be_freed) {
+                // The service may share the port, or stop the other process first.
+                Blocks(what, remedy) => Outcome::Unmet(what, remedy),
+                other => other,
+            })
+            .await
         }
-        ProbeTest::SourceRoutes(networks) => {
+        Probe::SourceRoutes(networks) => {
             let networks = networks.clone();
             blocking::run("routes", move || source_routes(&networks)).await
         }
-        ProbeTest::Uuid(search) => return unique_uuid(search).await,
-        ProbeTest::Filesystem(name) => {
+        Probe::Uuid(search) => return unique_uuid(search).await,
+        Probe::Filesystem(name) => {
             let name = name.clone();
             blocking::run("modules", move || filesystem(&name)).await
         }
-        ProbeTest::Server(host, port) => {
+        Probe::Server(host, port) => {
             let host = host.clone();
             let port = *port;
             blocking::run(format!("server {host}"), move || server(&host, port)).await
         }
-        ProbeTest::Examine(need) => {
-            // These findings do not prove that a start would fail.
-            let found = super::examine_need(need).await.findings.into_iter().next();
-            return found.map_or(Passed, |finding| Unknown(finding.what));
-        }
-        ProbeTest::Unit(test) => return super::unit::probe(test).await,
-        ProbeTest::Ipv6(device) => return ipv6(device),
-        ProbeTest::Podman(image) => return podman(image).await,
-        ProbeTest::Drbd(resource) => return drbd(resource).await,
-        ProbeTest::Validate { program, exclusive } => return validate(program, exclusive).await,
-        ProbeTest::Provider(program) => return provider(program).await,
+        Probe::Unit(test) => return super::unit::probe(test).await,
+        Probe::Ipv6(device) => return ipv6(device),
+        Probe::Podman(image) => return podman(image).await,
+        Probe::Drbd(resource) => return drbd(resource).await,
+        Probe::Validate { program, exclusive } => return validate(program, exclusive).await,
+        Probe::Provider(program) => return provider(program).await,
     };
     on_thread.unwrap_or_else(|error| Unknown(error.to_string()))
 }
 
-fn failed(what: String, remedy: &str) -> ProbeOutcome {
-    Failed(what, remedy.to_owned())
+fn failed(what: String, remedy: &str) -> Outcome {
+    Blocks(what, remedy.to_owned())
 }
 
 /// Needs a dedicated thread, whose exit frees the PID namespace. No mount namespace is created, because it would
 /// briefly keep filesystems in use.
-pub(crate) fn namespaces() -> ProbeOutcome {
+pub(crate) fn namespaces() -> Outcome {
     if crate::host::loopback_demo::is_node() {
         return Unknown("the loopback demo runs programs without namespaces".to_owned());
     }
@@ -130,36 +93,36 @@ pub(crate) fn namespaces() -> ProbeOutcome {
         return failed("mount namespaces are disabled".to_owned(), remedy);
     }
     match unshare(CloneFlags::CLONE_NEWPID) {
-        Ok(()) => Passed,
+        Ok(()) => Met,
         Err(errno) => failed(format!("cannot create a PID namespace: {}", errno.desc()), remedy),
     }
 }
 
-pub(crate) fn nftables() -> ProbeOutcome {
+pub(crate) fn nftables() -> Outcome {
     let remedy = "run pkgctl with CAP_NET_ADMIN on a kernel with nftables, then restart the keeper";
     // A concurrent change of the ruleset can interrupt the listing.
     let list = || Nft::open().and_then(|mut nft| nft.tables());
-    list().or_else(|_| list()).map_or_else(|error| failed(format!("cannot use nftables: {error}"), remedy), |_| Passed)
+    list().or_else(|_| list()).map_or_else(|error| failed(format!("cannot use nftables: {error}"), remedy), |_| Met)
 }
 
-fn ipv6(device: &str) -> ProbeOutcome {
+fn ipv6(device: &str) -> Outcome {
     let setting = format!("net/ipv6/conf/{device}/disable_ipv6");
     match fs::read_to_string(format!("/proc/sys/{setting}")) {
-        Ok(value) if value.trim() == "0" => Passed,
-        Ok(_) => Failed(format!("IPv6 is disabled on {device}"), format!("run `sysctl {setting}=0`")),
+        Ok(value) if value.trim() == "0" => Met,
+        Ok(_) => Blocks(format!("IPv6 is disabled on {device}"), format!("run `sysctl {setting}=0`")),
         Err(_) => Unknown(format!("{device} has no IPv6 settings")),
     }
 }
 
-fn filesystem(name: &str) -> ProbeOutcome {
+fn filesystem(name: &str) -> Outcome {
     let has_word =
         |path: &str, word: &str| fs::read_to_string(path).map(|text| text.split_whitespace().any(|it| it == word));
     if has_word("/proc/filesystems", name).unwrap_or(false) {
-        return Passed;
+        return Met;
     }
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     match has_word(&format!("/lib/modules/{}/modules.alias", release.trim()), &format!("fs-{name}")) {
-        Ok(true) => Passed,
+        Ok(true) => Met,
         Ok(false) => failed(format!("the kernel does not support the filesystem {name}"), "install its module"),
         // In a container, the host may still load it.
         Err(_) => Unknown(format!("the filesystem {name} is not loaded, and the running kernel's modules are missing")),
@@ -167,26 +130,26 @@ fn filesystem(name: &str) -> ProbeOutcome {
 }
 
 /// A failure is inconclusive, because the server may be reachable only over UDP or through the package's routes.
-fn server(host: &str, port: u16) -> ProbeOutcome {
+fn server(host: &str, port: u16) -> Outcome {
     let mut addresses = (host, port).to_socket_addrs().into_iter().flatten();
     if addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_WITHIN).is_ok()) {
-        Passed
+        Met
     } else {
         Unknown(format!("cannot connect to port {port} of the server {host}"))
     }
 }
 
-fn port(address: SocketAddr) -> ProbeOutcome {
+fn port(address: SocketAddr) -> Outcome {
     // The check may deliberately go through a proxy that runs on every node, so a listener is no failure.
     if Listeners::read().conflict_with(Listener { protocol: Protocol::Tcp, address }) {
         return Unknown(format!("another process listens on port {}, which the health check uses", address.port()));
     }
-    Passed
+    Met
 }
 
-fn listener(wanted: Listener, may_be_freed: bool) -> ProbeOutcome {
+fn listener(wanted: Listener, may_be_freed: bool) -> Outcome {
     if !Listeners::read().conflict_with(wanted) {
-        return Passed;
+        return Met;
     }
     let (protocol, flag) = match wanted.protocol {
         Protocol::Tcp => ("TCP", 't'),
@@ -197,24 +160,24 @@ fn listener(wanted: Listener, may_be_freed: bool) -> ProbeOutcome {
     if may_be_freed {
         return Unknown(what);
     }
-    Failed(what, format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"))
+    Blocks(what, format!("find it with `ss -{flag}lnp sport = :{port}` on that node, and stop it"))
 }
 
-fn source_routes(networks: &[IpNet]) -> ProbeOutcome {
-    let Some(first) = networks.first() else { return Passed };
+fn source_routes(networks: &[IpNet]) -> Outcome {
+    let Some(first) = networks.first() else { return Met };
     match routes_to(family_of(first.addr()), networks) {
-        Ok(Ok(_)) => Passed,
+        Ok(Ok(_)) => Met,
         Ok(Err(excess)) => failed(excess.to_string(), "list smaller networks"),
         Err(error) => Unknown(error.to_string()),
     }
 }
 
-async fn unique_uuid(Search { uuid, devices }: &Search) -> ProbeOutcome {
+async fn unique_uuid(Search { uuid, devices }: &Search) -> Outcome {
     match uuid::find(uuid, devices, COMMAND_WITHIN).await {
         Ok(found) if found.len() > 1 => {
             Unknown(format!("several devices have UUID {uuid} ({}), which can fail the next start", found.join(", ")))
         }
-        Ok(_) => Passed,
+        Ok(_) => Met,
         Err(why) => Unknown(why),
     }
 }
@@ -226,28 +189,28 @@ async fn tool(program: &str, arguments: &[&str]) -> Option<(i32, String)> {
     }
 }
 
-async fn podman(image: &str) -> ProbeOutcome {
+async fn podman(image: &str) -> Outcome {
     let Some((_, output)) = tool(PODMAN, &["--version"]).await else {
         return Unknown("Podman does not run".to_owned());
     };
     match podman_version(&output) {
-        Passed => image::id(image).await.map_or_else(|(what, remedy)| Failed(what, remedy), |_| Passed),
+        Met => image::id(image).await.map_or_else(|(what, remedy)| Blocks(what, remedy), |_| Met),
         other => other,
     }
 }
 
-fn podman_version(output: &str) -> ProbeOutcome {
+fn podman_version(output: &str) -> Outcome {
     let version = output.split_whitespace().last().unwrap_or_default();
     match version.split('.').next().and_then(|major| major.parse().ok()) {
-        Some(PODMAN_MAJOR_MIN..) => Passed,
+        Some(PODMAN_MAJOR_MIN..) => Met,
         Some(_) => {
-            Failed(format!("Podman {version} is too old"), format!("install Podman {PODMAN_MAJOR_MIN} or later"))
+            Blocks(format!("Podman {version} is too old"), format!("install Podman {PODMAN_MAJOR_MIN} or later"))
         }
         None => Unknown("`podman --version` prints no version".to_owned()),
     }
 }
 
-async fn drbd(resource: &str) -> ProbeOutcome {
+async fn drbd(resource: &str) -> Outcome {
     match tool("drbdadm", &["dump", resource]).await {
         Some((0, _)) => {}
         Some((_, output)) => {
@@ -266,15 +229,15 @@ async fn drbd(resource: &str) -> ProbeOutcome {
     }
 }
 
-fn drbd_version(version: &str) -> ProbeOutcome {
+fn drbd_version(version: &str) -> Outcome {
     if version.starts_with("8.4.") {
-        Passed
+        Met
     } else {
         failed(format!("the DRBD module has version {version}"), "use DRBD 8.4, which is part of the kernel")
     }
 }
 
-async fn validate(program: &ProgramResource, exclusive: &[String]) -> ProbeOutcome {
+async fn validate(program: &ProgramResource, exclusive: &[String]) -> Outcome {
     let needs_owner = |name: &String| Unknown(format!("'validate' needs {name}, which only the owner has"));
     // The command might otherwise create files below a mount point.
     let words = || program.command.iter().chain(&program.working_directory);
@@ -285,7 +248,7 @@ async fn validate(program: &ProgramResource, exclusive: &[String]) -> ProbeOutco
     }
     let _shared = VALIDATING.read().await;
     let why = match execute(program).await {
-        Ok(Some((0, _))) => return Passed,
+        Ok(Some((0, _))) => return Met,
         Ok(None) => return Unknown("'validate' did not finish".to_owned()),
         Ok(Some((code, output))) => format!("exit code {code}: {output}"),
         Err(why) => why,
@@ -311,11 +274,11 @@ fn mentions(text: &str, name: &str) -> bool {
         .any(|(at, _)| !text[..at].ends_with(is_part) && !text[at + name.len()..].starts_with(is_part))
 }
 
-async fn provider(program: &ProgramResource) -> ProbeOutcome {
+async fn provider(program: &ProgramResource) -> Outcome {
     let remedy = "check the credentials on that node, and the provider's status";
     match execute(program).await {
         // Exit code 3 reports another destination.
-        Ok(Some((0 | 3, _))) => Passed,
+        Ok(Some((0 | 3, _))) => Met,
         Ok(Some((_, why))) => failed(format!("the provider's `where` fails: {}", quoted(&why)), remedy),
         Ok(None) => Unknown("the provider does not answer".to_owned()),
         // The command or a secret may be on the package's filesystem. Any other missing file has its own finding.
@@ -373,9 +336,9 @@ mod tests {
 
     #[test]
     fn unsupported_versions_fail() {
-        assert_eq!([podman_version("podman version 4.3.1\n"), drbd_version("8.4.11")], [Passed, Passed]);
-        assert_matches!(podman_version("podman version 3.4.4"), Failed(what, _) if what.contains("3.4.4"));
-        assert_matches!(drbd_version("9.2.8"), Failed(what, _) if what.contains("9.2.8"));
+        assert_eq!([podman_version("podman version 4.3.1\n"), drbd_version("8.4.11")], [Met, Met]);
+        assert_matches!(podman_version("podman version 3.4.4"), Blocks(what, _) if what.contains("3.4.4"));
+        assert_matches!(drbd_version("9.2.8"), Blocks(what, _) if what.contains("9.2.8"));
     }
 
     #[test]
@@ -393,8 +356,8 @@ mod tests {
     #[test]
     fn a_mount_needs_its_filesystem_and_its_server() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        assert_eq!([filesystem("proc"), server("127.0.0.1", listener.local_addr().unwrap().port())], [Passed, Passed]);
-        assert!(![filesystem("nonesuch"), server("127.0.0.1", 0)].contains(&Passed));
+        assert_eq!([filesystem("proc"), server("127.0.0.1", listener.local_addr().unwrap().port())], [Met, Met]);
+        assert!(![filesystem("nonesuch"), server("127.0.0.1", 0)].contains(&Met));
     }
 
     #[test]
@@ -402,6 +365,6 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_matches!(port(address), Unknown(_));
-        assert_eq!(port(SocketAddr::from(([192, 0, 2, 1], address.port()))), Passed);
+        assert_eq!(port(SocketAddr::from(([192, 0, 2, 1], address.port()))), Met);
     }
 }

@@ -13,20 +13,21 @@ use super::local::check_blocking;
 use crate::blocking;
 use crate::host::systemd::{self, SEARCH_PATH};
 use crate::host::units::prerequisites::{self, Object, Prerequisite};
-use crate::package::Thing;
-use crate::package::probe::{ProbeOutcome, UnitTest};
+use crate::package;
+use crate::package::Outcome;
+use crate::package::probe::UnitTest;
 
-pub(super) async fn probe(test: &UnitTest) -> ProbeOutcome {
+pub(super) async fn probe(test: &UnitTest) -> Outcome {
     let all = match prerequisites::read(&test.unit).await {
         Ok(all) => all,
         // That is reported as an unmet requirement.
         Err(_) if !systemd::is_booted() => Vec::new(),
-        Err(why) => return ProbeOutcome::Unknown(why),
+        Err(why) => return Outcome::Unknown(why),
     };
     let search = move || all.into_iter().filter_map(|one| Some((problem(&one.object)?, one))).collect::<Vec<_>>();
     let unmet = match blocking::run(format!("files of {}", test.unit), search).await {
         Ok(unmet) => unmet,
-        Err(error) => return ProbeOutcome::Unknown(error.to_string()),
+        Err(error) => return Outcome::Unknown(error.to_string()),
     };
     let mut unknown = None;
     for ((what, remedy), prerequisite) in unmet {
@@ -37,11 +38,11 @@ pub(super) async fn probe(test: &UnitTest) -> ProbeOutcome {
         }
         let what = format!("{what} ({})", prerequisite.source);
         match doubt(test, prerequisite).await {
-            None => return ProbeOutcome::Failed(what, remedy),
+            None => return Outcome::Blocks(what, remedy),
             Some(doubt) => unknown = unknown.or(Some(format!("{what}, but {doubt}"))),
         }
     }
-    unknown.map_or(ProbeOutcome::Passed, ProbeOutcome::Unknown)
+    unknown.map_or(Outcome::Met, Outcome::Unknown)
 }
 
 /// Why a missing object does not prove that a start would fail.
@@ -58,7 +59,9 @@ async fn doubt(test: &UnitTest, prerequisite: Prerequisite) -> Option<String> {
 fn problem(object: &Object) -> Option<(String, String)> {
     let missing = |what: String| Some((what, "create it on that node".to_owned()));
     match object {
-        Object::Executable(path) if path.starts_with('/') => check_blocking(&Thing::Executable(path.clone())).err(),
+        Object::Executable(path) if path.starts_with('/') => {
+            check_blocking(&package::Prerequisite::Executable(path.clone())).err()
+        }
         Object::Executable(name) if !SEARCH_PATH.iter().any(|directory| Path::new(directory).join(name).exists()) => {
             Some((format!("there is no program {name}"), "install it on that node".to_owned()))
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use super::{CheckMethod, Page};
-use crate::package::Thing;
+use crate::package::Prerequisite;
 use crate::package::kind::MASK;
 use crate::package::secret::Secret;
 
@@ -86,13 +86,13 @@ impl HttpCheck {
     }
 
     /// The files that the check reads on the node.
-    pub(crate) fn needs(&self) -> Vec<Thing> {
+    pub(crate) fn needs(&self) -> Vec<Prerequisite> {
         let login =
             self.login.iter().map(|(Login::Basic { password: secret, .. } | Login::Bearer { token: secret })| secret);
         let files = self.headers.values().chain(login).filter_map(Secret::file);
-        let mut things: Vec<Thing> = files.map(|file| Thing::Secret(file.to_owned())).collect();
+        let mut things: Vec<Prerequisite> = files.map(|file| Prerequisite::Secret(file.to_owned())).collect();
         if let Some(Trust::CaFile(file)) = &self.tls {
-            things.push(Thing::Certificates(file.clone()));
+            things.push(Prerequisite::Certificates(file.clone()));
         }
         things
     }

@@ -4,7 +4,7 @@ use toml::Value;
 
 use super::hooks::HOOKS;
 use super::{Announce, Guarantee, Hold, Hook, Kind, Replicated, Steering, mask_arguments};
-use crate::package::{Claim, Resource, Thing};
+use crate::package::{Claim, Prerequisite, Resource};
 
 impl Resource {
     /// The mechanism that runs the resource.
@@ -55,10 +55,10 @@ impl Resource {
     }
 
     /// The requirements on each node, with the key that specifies each. Those of hooks depend on the node.
-    pub(crate) fn needs(&self) -> Vec<(&'static str, Thing)> {
+    pub(crate) fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         let mut needs = if self.hooks().is_some() { Vec::new() } else { self.kind.spec().needs() };
         if self.options.ip.announce == Announce::Route {
-            needs.push(("announce", Thing::Tun));
+            needs.push(("announce", Prerequisite::Tun));
         }
         needs
     }

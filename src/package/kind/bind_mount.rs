@@ -7,7 +7,7 @@ use super::lun::plain_path;
 use super::schema::given;
 use super::{FORCE_UNMOUNT, Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
 use crate::package::file::{Diagnostics, Keys};
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 pub(super) static SCHEMA: Schema = Schema {
     word: "bind_mount",
@@ -89,8 +89,8 @@ impl Spec for BindMountResource {
         self.0.provides(path)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("mount", Thing::Unmounted(self.0.mount.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("mount", Prerequisite::Unmounted(self.0.mount.clone()))]
     }
 
     fn guarantee(&self, below: Option<Guarantee>) -> Guarantee {

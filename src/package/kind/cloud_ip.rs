@@ -9,7 +9,7 @@ use toml::Value;
 use super::{Field, Guarantee, Hold, MASK, Named, ProgramResource, Schema, Spec, Steering, mask_arguments, program};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::secret::variables;
-use crate::package::{Millis, Thing};
+use crate::package::{Millis, Prerequisite};
 
 pub(super) static SCHEMA: Schema = Schema {
     word: "cloud_ip",
@@ -62,7 +62,7 @@ impl Spec for CloudIpResource {
         Hold::Program(&ANCHOR)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         self.call("where").needs()
     }
 

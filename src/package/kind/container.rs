@@ -13,7 +13,7 @@ use super::{Field, Guarantee, Hold, Kind, MASK, Named, Schema, Spec, SystemdReso
 use crate::package::file::{At, Diagnostics, Keys, command_line};
 use crate::package::problem::quoted;
 use crate::package::secret::variables;
-use crate::package::{Claim, Millis, PackageName, ResourceName, Thing};
+use crate::package::{Claim, Millis, PackageName, Prerequisite, ResourceName};
 
 pub(super) static SCHEMA: Schema = Schema {
     word: "container",
@@ -129,12 +129,16 @@ impl Spec for ContainerResource {
         self.service.claims()
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         let sources = self.volumes.iter().filter_map(|volume| volume.split_once(':'));
-        let mut needs =
-            vec![("kind", Thing::Executable(PODMAN.to_owned())), ("image", Thing::Image(self.image.clone()))];
-        needs.extend(sources.map(|(source, _)| ("volumes", Thing::Path(source.to_owned()))));
-        needs.extend(variables::files(&self.environment).map(|path| ("environment", Thing::Secret(path.to_owned()))));
+        let mut needs = vec![
+            ("kind", Prerequisite::Executable(PODMAN.to_owned())),
+            ("image", Prerequisite::Image(self.image.clone())),
+        ];
+        needs.extend(sources.map(|(source, _)| ("volumes", Prerequisite::Path(source.to_owned()))));
+        needs.extend(
+            variables::files(&self.environment).map(|path| ("environment", Prerequisite::Secret(path.to_owned()))),
+        );
         needs
     }
 

@@ -8,7 +8,7 @@ use super::{Capabilities, ReplicationMode};
 use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -91,8 +91,8 @@ impl Spec for DrbdResource {
         device == self.device()
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("resource", Thing::Executable(DRBDADM.to_owned()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("resource", Prerequisite::Executable(DRBDADM.to_owned()))]
     }
 
     /// A former owner's writes freeze, and never reach the promoted copy.

@@ -9,7 +9,7 @@ use super::schema::{UNFENCED, given, unfenced};
 use super::{FORCE_UNMOUNT, Field, Guarantee, Hold, Kind, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing, uuid};
+use crate::package::{Claim, Millis, Prerequisite, uuid};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -135,10 +135,10 @@ impl Spec for FilesystemResource {
         is_below(path, &self.mount)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        let unmounted = |path: &String| Thing::Unmounted(path.clone());
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        let unmounted = |path: &String| Prerequisite::Unmounted(path.clone());
         vec![
-            ("device", Thing::Device(self.device.clone())),
+            ("device", Prerequisite::Device(self.device.clone())),
             ("device", unmounted(&self.device)),
             ("mount", unmounted(&self.mount)),
         ]

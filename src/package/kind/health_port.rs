@@ -5,7 +5,7 @@ use toml::Value;
 
 use super::{Field, Guarantee, Hold, Named, ProgramResource, Schema, Spec, Steering};
 use crate::package::file::{Diagnostics, Keys};
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 pub(super) static SCHEMA: Schema = Schema {
     word: "health_port",
@@ -53,8 +53,8 @@ impl Spec for HealthPortResource {
         vec![Claim::Port(self.port)]
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("port", Thing::FreePort(self.port))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("port", Prerequisite::FreePort(self.port))]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

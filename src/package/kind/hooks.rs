@@ -11,7 +11,7 @@ use super::{Field, ProgramResource, ScriptResource, program};
 use crate::package::file::keys::name;
 use crate::package::file::suggest::choice;
 use crate::package::file::{At, Diagnostics, Keys};
-use crate::package::{NodeName, Resource, Thing};
+use crate::package::{NodeName, Prerequisite, Resource};
 
 pub(super) const HOOKS: Field = Field::new(
     "hooks",
@@ -64,8 +64,13 @@ impl Hook {
         self.node.as_ref().is_none_or(|own| own == node)
     }
 
-    fn needs(&self) -> impl Iterator<Item = Thing> {
-        self.command.first().cloned().map(Thing::Executable).into_iter().chain(self.user.clone().map(Thing::User))
+    fn needs(&self) -> impl Iterator<Item = Prerequisite> {
+        self.command
+            .first()
+            .cloned()
+            .map(Prerequisite::Executable)
+            .into_iter()
+            .chain(self.user.clone().map(Prerequisite::User))
     }
 
     /// A change between two of the hook's own roles does not repeat it.
@@ -92,7 +97,7 @@ pub(super) fn anchor(script: &ScriptResource) -> ProgramResource {
 
 impl Resource {
     /// The programs and users that the hooks need on all of these nodes.
-    pub(crate) fn hook_needs(&self, nodes: &[NodeName]) -> Vec<(&'static str, Thing)> {
+    pub(crate) fn hook_needs(&self, nodes: &[NodeName]) -> Vec<(&'static str, Prerequisite)> {
         let hooks = self.hooks().unwrap_or_default();
         let mut needs = Vec::new();
         for thing in hooks.iter().flat_map(Hook::needs) {

@@ -10,7 +10,7 @@ use super::options::SOURCE_FOR;
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -119,13 +119,13 @@ impl Spec for IpResource {
         vec![Claim::Address(self.address)]
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         let free = if self.is_link_local() && !self.device.is_empty() {
-            Thing::FreeLinkLocal(self.address, self.device.clone())
+            Prerequisite::FreeLinkLocal(self.address, self.device.clone())
         } else {
-            Thing::FreeAddress(self.address)
+            Prerequisite::FreeAddress(self.address)
         };
-        vec![("device", Thing::Interface(self.interface())), ("address", free)]
+        vec![("device", Prerequisite::Interface(self.interface())), ("address", free)]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

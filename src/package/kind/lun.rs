@@ -8,7 +8,7 @@ use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::storage::lies_on;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -79,8 +79,11 @@ impl Spec for LunResource {
         lies_on(device, &self.device)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("device", Thing::Device(self.device.clone())), ("device", Thing::Unmounted(self.device.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![
+            ("device", Prerequisite::Device(self.device.clone())),
+            ("device", Prerequisite::Unmounted(self.device.clone())),
+        ]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

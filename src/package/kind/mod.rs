@@ -2,7 +2,7 @@
 //!
 //! A kind consists of a settings type, its keys ([`Schema`]) and its behaviour ([`Spec`]). Other code does not
 //! distinguish kinds: the agent and the keeper use the mechanism ([`Hold`]), and validation uses
-//! [`Claim`](crate::package::Claim), [`Thing`](crate::package::Thing) and [`Named`].
+//! [`Claim`](crate::package::Claim), [`Prerequisite`](crate::package::Thing) and [`Named`].
 //!
 //! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
 //! - `options`: the keys that several kinds share, or that the keeper does not get. `behaviour`: a kind's, adjusted by them.

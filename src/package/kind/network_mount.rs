@@ -8,7 +8,7 @@ use super::schema::given;
 use super::{FORCE_UNMOUNT, Field, FilesystemResource, Guarantee, Hold, Named, Schema, Spec, filesystem};
 use crate::package::file::{At, Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 pub(super) static SCHEMA: Schema = Schema {
     word: "network_mount",
@@ -128,9 +128,9 @@ impl Spec for NetworkMountResource {
         self.0.provides(path)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        let program = Thing::Executable(format!("/sbin/{}", self.0.mount_program()));
-        vec![("type", program), ("mount", Thing::Unmounted(self.0.mount.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        let program = Prerequisite::Executable(format!("/sbin/{}", self.0.mount_program()));
+        vec![("type", program), ("mount", Prerequisite::Unmounted(self.0.mount.clone()))]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

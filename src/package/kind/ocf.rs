@@ -22,7 +22,7 @@ use crate::package::file::keys::kind_of;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
 use crate::package::secret::{Secret, variables};
-use crate::package::{Millis, Thing};
+use crate::package::{Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -102,9 +102,10 @@ impl Spec for OcfResource {
         Hold::Verbs(self)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        let agent = ("agent", Thing::Agent { agent: Box::new(self.clone()), is_complete: false });
-        let secrets = variables::files(&self.parameters).map(|path| ("parameters", Thing::Secret(path.to_owned())));
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        let agent = ("agent", Prerequisite::Agent { agent: Box::new(self.clone()), is_complete: false });
+        let secrets =
+            variables::files(&self.parameters).map(|path| ("parameters", Prerequisite::Secret(path.to_owned())));
         [agent].into_iter().chain(secrets).collect()
     }
 

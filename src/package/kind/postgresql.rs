@@ -18,7 +18,7 @@ use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::keys::name;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, NodeName, Thing};
+use crate::package::{Claim, Millis, NodeName, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -225,12 +225,12 @@ impl Spec for PostgresqlResource {
         Hold::Replica(Replicated::Postgresql(self))
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         let key = |own| if self.cluster.is_some() { "cluster" } else { own };
         let programs = ["postgres", "psql", "pg_basebackup", "pg_rewind"];
-        let programs = programs.map(|name| (key("bin"), Thing::Executable(format!("{}/{name}", self.bin()))));
-        let config = self.config().map(|config| (key("config"), Thing::Directory(config)));
-        programs.into_iter().chain(config).chain([("user", Thing::User(self.user.clone()))]).collect()
+        let programs = programs.map(|name| (key("bin"), Prerequisite::Executable(format!("{}/{name}", self.bin()))));
+        let config = self.config().map(|config| (key("config"), Prerequisite::Directory(config)));
+        programs.into_iter().chain(config).chain([("user", Prerequisite::User(self.user.clone()))]).collect()
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

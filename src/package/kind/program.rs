@@ -15,7 +15,7 @@ use crate::package::file::{At, Diagnostics, Keys, command_line};
 use crate::package::parse::signal;
 use crate::package::problem::quoted;
 use crate::package::secret::{Secret, variables};
-use crate::package::{Millis, Thing};
+use crate::package::{Millis, Prerequisite};
 
 pub(super) const ENVIRONMENT: Field = Field::new(
     "environment",
@@ -122,11 +122,13 @@ impl Spec for ProgramResource {
         Hold::Program(self)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        let command = self.command.first().map(|program| ("command", Thing::Executable(program.clone())));
-        let user = self.user.iter().map(|user| ("user", Thing::User(user.clone())));
-        let directory = self.working_directory.iter().map(|path| ("working_directory", Thing::Directory(path.clone())));
-        let secrets = variables::files(&self.environment).map(|path| ("environment", Thing::Secret(path.to_owned())));
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        let command = self.command.first().map(|program| ("command", Prerequisite::Executable(program.clone())));
+        let user = self.user.iter().map(|user| ("user", Prerequisite::User(user.clone())));
+        let directory =
+            self.working_directory.iter().map(|path| ("working_directory", Prerequisite::Directory(path.clone())));
+        let secrets =
+            variables::files(&self.environment).map(|path| ("environment", Prerequisite::Secret(path.to_owned())));
         command.into_iter().chain(user).chain(directory).chain(secrets).collect()
     }
 

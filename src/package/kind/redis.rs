@@ -11,7 +11,7 @@ use super::verbs::{RESTART_WINDOW, restart_values};
 use super::{Capabilities, ReplicationMode};
 use super::{Field, Guarantee, Hold, Named, Replicated, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
-use crate::package::{Millis, Thing};
+use crate::package::{Millis, Prerequisite};
 
 /// The key of the finding that a takeover cannot tell which server to stop.
 pub(crate) const RUNNING_SERVER_KEY: &str = "port";
@@ -152,11 +152,11 @@ impl Spec for RedisResource {
         Hold::Replica(Replicated::Redis(self))
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         vec![
-            ("config", Thing::Path(self.config.clone())),
-            ("server", Thing::Executable(self.server.clone())),
-            ("user", Thing::User(self.user.clone())),
+            ("config", Prerequisite::Path(self.config.clone())),
+            ("server", Prerequisite::Executable(self.server.clone())),
+            ("user", Prerequisite::User(self.user.clone())),
         ]
     }
 

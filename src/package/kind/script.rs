@@ -14,7 +14,7 @@ use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Millis, Thing};
+use crate::package::{Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -63,8 +63,8 @@ impl Spec for ScriptResource {
         Hold::Verbs(self)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("script", Thing::Script(self.script.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("script", Prerequisite::Script(self.script.clone()))]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

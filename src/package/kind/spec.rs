@@ -3,7 +3,7 @@
 use toml::Value;
 
 use super::{CloudIpResource, Hold};
-use crate::package::{Claim, Thing};
+use crate::package::{Claim, Prerequisite};
 
 /// The placeholder for a value that may be secret.
 pub const MASK: &str = "***";
@@ -36,7 +36,7 @@ pub trait Spec {
     fn guarantee(&self, below: Option<Guarantee>) -> Guarantee;
 
     /// The resource's requirements on each node, with the key that specifies each.
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
         Vec::new()
     }
 

@@ -11,7 +11,7 @@ use super::verification::{UPDATE_WATCH, VALIDATE};
 use super::{Field, Guarantee, Hold, Kind, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Resource, Thing};
+use crate::package::{Claim, Millis, Prerequisite, Resource};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -65,8 +65,8 @@ impl Spec for SystemdResource {
         [self.unit.clone()].into_iter().chain(default_job(&self.unit)).map(Claim::Unit).collect()
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("unit", Thing::Unit(self.unit.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("unit", Prerequisite::Unit(self.unit.clone()))]
     }
 
     fn guarantee(&self, _below: Option<Guarantee>) -> Guarantee {

@@ -8,7 +8,7 @@ use super::schema::{UNFENCED, given, unfenced};
 use super::{Field, Guarantee, Hold, Named, Schema, Spec};
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
-use crate::package::{Claim, Millis, Thing};
+use crate::package::{Claim, Millis, Prerequisite};
 
 /// The keys of the kind.
 pub static SCHEMA: Schema = Schema {
@@ -57,8 +57,8 @@ impl Spec for VolumeGroupResource {
         has_volume(&self.group, device)
     }
 
-    fn needs(&self) -> Vec<(&'static str, Thing)> {
-        vec![("group", Thing::VolumeGroup(self.group.clone()))]
+    fn needs(&self) -> Vec<(&'static str, Prerequisite)> {
+        vec![("group", Prerequisite::VolumeGroup(self.group.clone()))]
     }
 
     /// The owner verifies that all of the group's physical volumes are on the package's LUNs.

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::host::needs::probes;
 use crate::host::process::Process;
-use crate::package::probe::ProbeOutcome::{self, Failed, Passed, Unknown};
+use crate::package::Outcome::{self, Blocks, Met, Unknown};
 
 /// The oldest supported version, as major and minor number.
 const VERSION_MIN: (u32, u32) = (5, 10);
@@ -17,7 +17,7 @@ const VERSION_MIN: (u32, u32) = (5, 10);
 /// A requirement of the kernel.
 struct Requirement {
     name: &'static str,
-    probe: fn() -> ProbeOutcome,
+    probe: fn() -> Outcome,
     /// What happens if it is not met.
     effect: &'static str,
 }
@@ -72,40 +72,41 @@ impl Requirement {
             Err(error) => Unknown(error.to_string()),
         };
         let (problem, effect, remedy) = match outcome {
-            Passed => return None,
-            Failed(problem, remedy) => (problem, Some(self.effect), Some(remedy)),
+            Blocks(problem, remedy) => (problem, Some(self.effect), Some(remedy)),
             Unknown(why) => (format!("cannot check the kernel ({}): {why}", self.name), None, None),
+            // No probe of the kernel has another outcome.
+            _ => return None,
         };
         Some(Warning { check: self.name, problem, effect, remedy })
     }
 }
 
-fn version() -> ProbeOutcome {
+fn version() -> Outcome {
     match fs::read_to_string("/proc/sys/kernel/osrelease") {
         Ok(release) => check_release(release.trim()),
         Err(error) => Unknown(error.to_string()),
     }
 }
 
-fn check_release(release: &str) -> ProbeOutcome {
+fn check_release(release: &str) -> Outcome {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse);
     let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
         return Unknown(format!("'{release}' is not a version number"));
     };
     if (major, minor) >= VERSION_MIN {
-        return Passed;
+        return Met;
     }
     let oldest = format!("{}.{}", VERSION_MIN.0, VERSION_MIN.1);
-    Failed(
+    Blocks(
         format!("Linux {release} is older than {oldest}, the oldest supported version"),
         format!("install Linux {oldest} or later"),
     )
 }
 
-fn pidfd() -> ProbeOutcome {
+fn pidfd() -> Outcome {
     match Process::open(getpid()) {
-        Ok(_) => Passed,
-        Err(errno) => Failed(
+        Ok(_) => Met,
+        Err(errno) => Blocks(
             format!("cannot open a pidfd: {}", errno.desc()),
             "install a newer kernel, or allow pidfd_open in the container's seccomp profile".to_owned(),
         ),
@@ -121,10 +122,10 @@ mod tests {
     #[test]
     fn releases_are_compared_by_number() {
         for release in ["5.10.0-28-amd64", "5.14.0-427.el9.aarch64", "6.1-rc3", "6.6.31+rpt-rpi-v8", "10.0"] {
-            assert_eq!(check_release(release), Passed, "{release}");
+            assert_eq!(check_release(release), Met, "{release}");
         }
         for release in ["5.9.16", "5.4.0-150-generic", "4.18.0-553.el8_10.x86_64"] {
-            assert_matches!(check_release(release), Failed(problem, _) if problem.contains(release), "{release}");
+            assert_matches!(check_release(release), Blocks(problem, _) if problem.contains(release), "{release}");
         }
         for release in ["", "6", "custom"] {
             assert_matches!(check_release(release), Unknown(_), "{release}");
@@ -134,9 +135,9 @@ mod tests {
     #[test]
     fn a_warning_states_the_effect_only_if_the_probe_is_conclusive() {
         let warning = |probe| Requirement { name: "x", probe, effect: "nothing runs" }.check().map(|it| it.to_string());
-        assert_eq!(warning(|| Passed), None);
+        assert_eq!(warning(|| Met), None);
         assert_eq!(
-            warning(|| Failed("no x".into(), "load x".into())).unwrap(),
+            warning(|| Blocks("no x".into(), "load x".into())).unwrap(),
             "no x\n  effect: nothing runs\n  remedy: load x"
         );
         assert_eq!(warning(|| Unknown("busy".into())).unwrap(), "cannot check the kernel (x): busy");

@@ -17,6 +17,7 @@ use pkgctl::engine::replication::Observation;
 use pkgctl::engine::reporting::scan::{EventStream, Scan};
 use pkgctl::engine::{NodeId, Nonce, VoterTime, WallMillis};
 use pkgctl::package::{CheckMethod, PackageName};
+use pkgctl::package::{Occasion, Outcome, Prerequisite, Requirement};
 use pkgctl::raft::{Consensus, DiskTime, Identity, Options, PeerCall, PeerError, Peers, StartError};
 use pkgctl::resource::inspector::Inspector;
 use pkgctl::resource::replica::Request;
@@ -95,6 +96,15 @@ impl Platform for SimPlatform {
             Err("no answer".to_owned())
         } else {
             Ok(())
+        }
+    }
+
+    async fn check(&self, requirement: &Requirement, _occasion: Occasion) -> Vec<Outcome> {
+        match requirement.prerequisite() {
+            Some(Prerequisite::Executable(path)) if self.machine.kernel().lacks_programs => {
+                vec![Outcome::Blocks(format!("{path} does not exist"), "install it".to_owned())]
+            }
+            Some(_) | None => Vec::new(),
         }
     }
 

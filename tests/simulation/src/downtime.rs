@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pkgctl::engine::base::profile::RHO_PERMILLE;
-use pkgctl::engine::{Command, Level, Profile, State};
+use pkgctl::engine::{Command, Profile, State};
 
 use crate::check::live::{self, WITHIN};
 use crate::machine::Machine;

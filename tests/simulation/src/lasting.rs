@@ -11,7 +11,7 @@ use pkgctl::api::routes::incidents_of;
 use pkgctl::engine::model::command::StopScope;
 use pkgctl::engine::reporting::notice::{Choice, Severity};
 use pkgctl::engine::reporting::scan::{Packages, Scan};
-use pkgctl::engine::{Command, Level, LogIndex, State};
+use pkgctl::engine::{Command, LogIndex, State};
 use pkgctl::package::{Package, PackageName, parse};
 use serde_json::Value;
 use test_support::Random;

@@ -16,6 +16,7 @@
 //! - [`links`]: changes of the redundant networks.
 //! - [`downtime`]: bounds on the downtime of single events.
 //! - [`bad_release`]: starts that fail slowly on some nodes.
+//! - [`requirements`]: a standby that lacks a package's program.
 //! - [`lasting`]: one lasting failure at the end of every mode, with a client and sometimes a [`crowd`] of other packages.
 //! - [`planned`]: an hour of planned work, which must raise nothing.
 //! - [`pair`]: two-node mode under faults.
@@ -51,6 +52,7 @@ pub mod planned;
 pub mod plant;
 pub mod process;
 pub mod replicated;
+pub mod requirements;
 pub mod routine;
 pub mod rt;
 pub mod run;

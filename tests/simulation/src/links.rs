@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use pkgctl::engine::membership::two_node::FencingChoices;
 use pkgctl::engine::network::links::{Path, PathState};
-use pkgctl::engine::{Command, Level, State};
+use pkgctl::engine::{Command, State};
 
 use crate::check::idle::Idle;
 use crate::check::live::{self, WITHIN};

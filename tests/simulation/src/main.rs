@@ -64,6 +64,10 @@ struct Args {
     #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "overlap", "replicated", "tolerance", "downtime"])]
     #[arg(conflicts_with_all = ["bad_release", "links", "pair"])]
     planned: bool,
+    /// Check that a standby without a package's program is reported and passed over
+    #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "overlap", "replicated", "tolerance", "downtime"])]
+    #[arg(conflicts_with_all = ["bad_release", "links", "planned", "pair"])]
+    requirements: bool,
     /// Run the faults against a cluster in two-node mode; can be combined with --replicated
     #[arg(long, conflicts_with_all = ["plot", "tunes", "routine", "tolerance"])]
     pair: bool,
@@ -102,6 +106,7 @@ fn main() -> ExitCode {
         tolerance,
         downtime,
         bad_release,
+        requirements,
         links,
         planned,
         pair,
@@ -118,6 +123,7 @@ fn main() -> ExitCode {
         tolerance,
         downtime,
         bad_release,
+        requirements,
         links,
         planned,
         pair,

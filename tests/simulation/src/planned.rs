@@ -9,7 +9,7 @@ use pkgctl::engine::reporting::notice::{Choice, Severity};
 use pkgctl::engine::reporting::scan::Scan;
 use pkgctl::engine::scheduling::placement::ExcludedNodes;
 use pkgctl::engine::scheduling::preflight::targets;
-use pkgctl::engine::{Command, Level, LogIndex, State};
+use pkgctl::engine::{Command, LogIndex, State};
 use pkgctl::package::{Package, parse};
 use test_support::Random;
 
@@ -20,7 +20,6 @@ use crate::{history, replicated};
 
 pub const MACHINES: usize = 3;
 const LASTS: Duration = Duration::from_secs(3600);
-const POLL: Duration = Duration::from_millis(300);
 /// The time that an operation gets. The findings are sampled meanwhile.
 const OPERATION: Duration = Duration::from_secs(15);
 /// The time within which an operation has ended.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use pkgctl::engine::model::command::StopScope;
 use pkgctl::engine::scheduling::placement::ExcludedNodes;
 use pkgctl::engine::scheduling::preflight::targets;
-use pkgctl::engine::{Command, Level, NodeId, Reply, State, Token};
+use pkgctl::engine::{Command, NodeId, Reply, State, Token};
 use pkgctl::package::{Package, PackageName, parse};
 use test_support::Random;
 

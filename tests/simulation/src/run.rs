@@ -49,6 +49,8 @@ pub struct Options {
     pub downtime: bool,
     /// Whether a [`crate::bad_release`] replaces the storms.
     pub bad_release: bool,
+    /// Whether a standby's unmet [`crate::requirements`] replace the storms.
+    pub requirements: bool,
     /// Whether changes of [`crate::links`] replace the storms.
     pub links: bool,
     /// Whether an hour of [`crate::planned`] work replaces the storms.
@@ -73,6 +75,7 @@ impl Options {
             tolerance,
             downtime,
             bad_release,
+            requirements,
             links,
             planned,
             pair,
@@ -88,6 +91,7 @@ impl Options {
         words.extend(tolerance.then_some(" --tolerance"));
         words.extend(downtime.then_some(" --downtime"));
         words.extend(bad_release.then_some(" --bad-release"));
+        words.extend(requirements.then_some(" --requirements"));
         words.extend(links.then_some(" --links"));
         words.extend(planned.then_some(" --planned"));
         words.extend(pair.then_some(" --pair"));
@@ -207,7 +211,7 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
     };
     let trace = Trace::new(options.log);
     let mut world = World::new(&mut chance, trace, options.plant, shape.profile, scratch.path());
-    world.has_inspectors = options.overlap;
+    world.has_inspectors = options.overlap || options.requirements;
     let world = Arc::new(world);
     let count = machine_count(options, &shape);
     world.settle((0..count).map(|index| machine(&world, &shape, scratch.path(), index, &mut chance)).collect());
@@ -237,6 +241,8 @@ async fn simulate(seed: u64, options: Options) -> Outcome {
                 downtime::play(&world).await?;
             } else if options.bad_release {
                 crate::bad_release::play(&world).await?;
+            } else if options.requirements {
+                crate::requirements::play(&world).await?;
             } else if options.planned {
                 crate::planned::play(&world).await?;
             } else if options.links {
@@ -292,6 +298,8 @@ fn machine_count(options: Options, shape: &Shape) -> usize {
         downtime::MACHINES
     } else if options.bad_release {
         crate::bad_release::MACHINES
+    } else if options.requirements {
+        crate::requirements::MACHINES
     } else if options.links {
         crate::links::MACHINES
     } else if options.planned {

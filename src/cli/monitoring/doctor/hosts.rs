@@ -6,7 +6,6 @@ use super::list;
 use super::survey::Survey;
 use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::api::types::health::{Finding, FindingKind, has_kind};
-use crate::engine::Feature;
 use crate::package::NodeName;
 
 /// With less free space, the next snapshot or log rotation can fill the disk.

@@ -6,7 +6,6 @@ use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::two_node::GatewayTest;
 use crate::engine::membership::fence::TIMEOUT_MAX;
 use crate::engine::membership::fence::turns::shortest_delay;
-use crate::engine::{Feature, Level};
 use crate::package::{Millis, NodeName};
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {

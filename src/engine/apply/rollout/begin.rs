@@ -7,7 +7,7 @@ use super::{TargetStage, runs_copy, standbys_first};
 use crate::engine::apply::package::check_maintenance;
 use crate::engine::apply::step::{NewEvent, Step};
 use crate::engine::lifecycle::rollout::{Progress, Rollout, Target, Undo};
-use crate::engine::model::state::{PackageEntry, Phase};
+use crate::engine::model::state::PackageEntry;
 use crate::engine::reporting::event::EventKind;
 use crate::engine::scheduling::dependencies::bases;
 use crate::engine::{Feature, Rejected, Reply, State};

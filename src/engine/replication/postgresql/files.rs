@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
+use crate::engine::NodeId;
 use crate::engine::replication::Group;
-use crate::engine::{Feature, NodeId};
 use crate::package::problem::shell_quoted;
 
 /// What a controller reports about its configuration files.

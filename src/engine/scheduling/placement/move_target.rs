@@ -10,7 +10,7 @@ use crate::engine::reporting::reason::Reason;
 use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::scheduling::planner::displacement;
 use crate::engine::scheduling::preflight::targets;
-use crate::engine::{Command, Feature, NodeId, Rejected, Token};
+use crate::engine::{Command, NodeId, Rejected, Token};
 use crate::package::{NodeName, PackageName};
 
 /// An operator's request to move a package.

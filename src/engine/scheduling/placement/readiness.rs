@@ -7,12 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::cannot_serve;
 use super::hook_failures::HookFailure;
 use crate::engine::lifecycle::everywhere::{self, LocalHealth};
-use crate::engine::model::state::{PackageEntry, Phase};
+use crate::engine::model::state::PackageEntry;
 use crate::engine::replication::Group;
-use crate::engine::scheduling::dependencies::colocated_bases;
 use crate::engine::{LogIndex, NodeId, State};
-use crate::package::probe::{Listener, NodeRole, Probe, probes};
-use crate::package::{NodeName, On, Package, PackageName, Resource, ResourceName};
+use crate::package::probe::Listener;
+use crate::package::{NodeName, On, PackageName, Resource, ResourceName};
 
 /// Limits the size of a log entry.
 pub(crate) const RESULTS_MAX: usize = 128;
@@ -172,56 +171,5 @@ fn runs_whole_service(state: &State, entry: &PackageEntry, node: NodeId) -> bool
 impl State {
     pub(crate) fn probed(&self, package: &PackageName, node: NodeId) -> Option<&Probed> {
         self.evidence.get(package)?.probed.get(&node)
-    }
-
-    /// The probes of a definition, which need not be the stored one.
-    pub(crate) fn probes(&self, definition: &Package, node: NodeId) -> Vec<Probe> {
-        let Some(member) = self.nodes.get(&node) else { return Vec::new() };
-        let entry = self.packages.get(&definition.name);
-        let role = match entry.and_then(|entry| Some((entry.owner.as_ref()?, &entry.definition))) {
-            Some((owner, stored)) if owner.node == node => NodeRole::Owner(stored),
-            Some(_) => NodeRole::Standby,
-            None => NodeRole::Idle,
-        };
-        let mut all = probes(definition, &self.bases_of(definition), &member.name, role);
-        if let Some(entry) = entry.filter(|entry| role == NodeRole::Standby && entry.definition == *definition) {
-            all.extend(self.listener_probes(entry, node).into_iter().flatten());
-        }
-        all
-    }
-
-    /// The mount points that a definition can use on its owner.
-    pub(crate) fn mount_points(&self, definition: &Package) -> Vec<String> {
-        let packages = self.bases_of(definition).into_iter().chain([definition]);
-        packages.flat_map(Package::mount_points).map(str::to_owned).collect()
-    }
-
-    fn bases_of(&self, definition: &Package) -> Vec<&Package> {
-        let direct = definition.constraints.with.iter().filter_map(|name| self.packages.get(name));
-        let bases = direct.flat_map(|base| colocated_bases(self, base).into_iter().chain([base]));
-        bases.map(|base| &base.definition).collect()
-    }
-
-    /// Tests a standby for the ports that the owner has reported.
-    fn listener_probes(&self, entry: &PackageEntry, standby: NodeId) -> Option<Vec<Probe>> {
-        let package = &entry.definition;
-        let owner = entry.owner.as_ref()?.node;
-        let probed = self.probed(&package.name, owner).filter(|it| it.revision == entry.revision)?;
-        // Packages that never share a node may use the same ports.
-        let is_displaced = |other: &PackageEntry| {
-            other.is_owned_by(standby)
-                && (package.constraints.apart_from.contains(&other.definition.name)
-                    || other.definition.constraints.apart_from.contains(&package.name))
-        };
-        let may_be_freed = !probed.listeners.is_empty() && self.packages.values().any(is_displaced);
-        let owners_address = self.nodes.get(&owner)?.address.ip();
-        let own_address = self.nodes.get(&standby)?.address.ip();
-        let probe = |(resource, mut listener): (ResourceName, Listener)| {
-            if listener.address.ip() == owners_address {
-                listener.address.set_ip(own_address);
-            }
-            Probe::listener(resource, listener, may_be_freed)
-        };
-        Some(probed.listeners.iter().cloned().map(probe).collect())
     }
 }

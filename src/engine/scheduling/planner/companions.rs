@@ -12,7 +12,7 @@ use crate::engine::scheduling::placement::{Candidate, stays};
 use crate::engine::scheduling::preflight::Preflight;
 use crate::engine::scheduling::retry::is_over;
 use crate::engine::scheduling::switchover::BACKOFF_MIN;
-use crate::engine::{Command, Feature, WallMillis};
+use crate::engine::{Command, WallMillis};
 use crate::package::NodeName;
 
 /// Consecutive failures of a companion before its healthy base is stopped for it.

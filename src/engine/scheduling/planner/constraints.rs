@@ -2,7 +2,7 @@
 
 use super::{Draft, Plan};
 use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
-use crate::engine::model::state::{Ownership, PackageEntry, Phase, State};
+use crate::engine::model::state::{Ownership, PackageEntry, State};
 use crate::engine::reporting::reason::Reason;
 use crate::engine::scheduling::dependencies::{companions, is_leaving, priority, stranded};
 use crate::engine::scheduling::occupancy::Occupancy;

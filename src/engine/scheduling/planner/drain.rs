@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 use self::departure::{Departure, crowded_packages, reason_to_leave};
 use super::constraints::preempt;
 use super::{Draft, Plan, is_newly_healthy};
+use crate::engine::NodeId;
 use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
 use crate::engine::model::state::{Ownership, PackageEntry, State};
 use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
 use crate::engine::scheduling::placement::{Candidate, Placement, stays};
-use crate::engine::{Feature, NodeId};
 use crate::package::PackageName;
 
 const STORM_NOTE: &str = "more than half of all packages moved within a minute because their nodes could not serve \

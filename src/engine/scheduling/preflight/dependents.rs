@@ -1,11 +1,11 @@
 //! Predicts where the dependents of a package would start again after it has stopped, and whether they could run there.
 
 use super::{Preflight, check_copy, check_reachable, current_node, is_in_service};
+use crate::engine::NodeId;
 use crate::engine::model::state::PackageEntry;
 use crate::engine::scheduling::dependencies::{bases, dependents};
 use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::scheduling::placement::{Obstacle, eligible, place_among, stays};
-use crate::engine::{Feature, NodeId};
 
 impl<'s> Preflight<'_, 's> {
     /// Whether every dependent that stops with the package can start again once the package runs on `node`.

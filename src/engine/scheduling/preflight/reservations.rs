@@ -5,7 +5,7 @@ use crate::engine::model::state::PackageEntry;
 use crate::engine::scheduling::dependencies::{bases, colocated_bases};
 use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::scheduling::retry::is_over;
-use crate::engine::{Feature, NodeId, State, WallMillis};
+use crate::engine::{NodeId, State, WallMillis};
 use crate::package::Millis;
 
 /// The longest time for which a package keeps its capacity on the node that it has left.

@@ -29,6 +29,8 @@ pub struct Kernel {
     pub elements: BTreeMap<Place, Element>,
     /// Packages whose programs cannot be executed on this machine.
     pub broken: BTreeSet<PackageName>,
+    /// The agent's check finds no package's program on this machine.
+    pub lacks_programs: bool,
     /// How every program that starts on this machine fails.
     pub bad_release: Option<BadRelease>,
     /// Packages whose programs run on this machine, but answer no request.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use pkgctl::engine::scheduling::maintenance::Scope;
-use pkgctl::engine::{Command, Level, Reply, State};
+use pkgctl::engine::{Command, Reply, State};
 use pkgctl::package::{Package, PackageName};
 use test_support::Random;
 

@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use pkgctl::engine::membership::fence::{FenceAction, FenceDevice};
 use pkgctl::engine::membership::two_node::FencingChoices;
-use pkgctl::engine::{Command, Level, LogIndex, Reply};
+use pkgctl::engine::{Command, LogIndex, Reply};
 use pkgctl::package::{Millis, PackageName};
 use test_support::Random;
 

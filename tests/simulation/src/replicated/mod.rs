@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use pkgctl::engine::model::state::{Desired, Eligibility, PackageEntry};
 use pkgctl::engine::replication::SyncState;
-use pkgctl::engine::{Command, Level, State};
+use pkgctl::engine::{Command, State};
 use pkgctl::package::{Package, PackageName, parse};
 
 use crate::check::live::{self, not_running};

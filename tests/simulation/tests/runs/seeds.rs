@@ -122,6 +122,14 @@ fn a_bad_release_leaves_every_node_its_turn() {
 }
 
 #[test]
+fn a_standby_without_the_program_is_reported_and_passed_over() {
+    let options = Options { requirements: true, ..Options::default() };
+    for seed in 0..8 {
+        assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
+    }
+}
+
+#[test]
 fn a_pair_in_two_node_mode_survives_every_kind_of_failure() {
     let mut split_brains = 0;
     for (seed, replicated) in [(0, false), (1, false), (2, true)] {

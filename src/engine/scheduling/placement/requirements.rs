@@ -1,0 +1,119 @@
+//! What a node must check to know whether it could start a package.
+
+use std::net::IpAddr;
+
+use crate::engine::model::state::PackageEntry;
+use crate::engine::scheduling::dependencies::colocated_bases;
+use crate::engine::{NodeId, State};
+use crate::package::probe::{Listener, NodeRole, Probe, probes};
+use crate::package::{Occasion, Package, Prerequisite, Requirement, ResourceName, needs};
+
+/// The addresses, mounts and ports that a node's own packages hold. They are no obstacle there.
+#[derive(Default)]
+pub(crate) struct Held {
+    addresses: Vec<IpAddr>,
+    others: Vec<Prerequisite>,
+}
+
+impl Held {
+    /// A request counts a mount or port only once its resource has started, so that it can say why that start fails. The
+    /// background check must not mistake a start in progress for a conflict.
+    pub(crate) fn by(state: &State, node: NodeId, occasion: Occasion) -> Self {
+        let mut held = Self::default();
+        for entry in state.packages.values().filter(|entry| entry.is_owned_by(node)) {
+            for need in needs(&entry.definition) {
+                match need.prerequisite() {
+                    Some(Prerequisite::FreeAddress(address) | Prerequisite::FreeLinkLocal(address, _)) => {
+                        held.addresses.push(*address);
+                    }
+                    Some(other @ (Prerequisite::Unmounted(_) | Prerequisite::FreePort(_)))
+                        if occasion != Occasion::Request || has_started(entry, &need.resource) =>
+                    {
+                        held.others.push(other.clone());
+                    }
+                    Some(_) | None => {}
+                }
+            }
+        }
+        held
+    }
+
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses.contains(&address)
+    }
+
+    fn explains(&self, requirement: &Requirement) -> bool {
+        match requirement.prerequisite() {
+            Some(Prerequisite::FreeAddress(address) | Prerequisite::FreeLinkLocal(address, _)) => {
+                self.has_address(*address)
+            }
+            Some(other) => self.others.contains(other),
+            None => false,
+        }
+    }
+}
+
+fn has_started(entry: &PackageEntry, resource: &ResourceName) -> bool {
+    let mut reports = entry.report.iter().flat_map(|report| &report.resources);
+    reports.any(|report| report.name == *resource && report.state.is_up_or_failed())
+}
+
+impl State {
+    /// The lookups and then the probes of a definition, which need not be the stored one.
+    pub(crate) fn requirements(&self, definition: &Package, node: NodeId, held: &Held) -> Vec<Requirement> {
+        let mut all = needs(definition);
+        all.retain(|requirement| !held.explains(requirement));
+        all.extend(self.probes(definition, node));
+        all
+    }
+
+    fn probes(&self, definition: &Package, node: NodeId) -> Vec<Requirement> {
+        let Some(member) = self.nodes.get(&node) else { return Vec::new() };
+        let entry = self.packages.get(&definition.name);
+        let role = match entry.and_then(|entry| Some((entry.owner.as_ref()?, &entry.definition))) {
+            Some((owner, stored)) if owner.node == node => NodeRole::Owner(stored),
+            Some(_) => NodeRole::Standby,
+            None => NodeRole::Idle,
+        };
+        let mut all = probes(definition, &self.bases_of(definition), &member.name, role);
+        if let Some(entry) = entry.filter(|entry| role == NodeRole::Standby && entry.definition == *definition) {
+            all.extend(self.listener_probes(entry, node).into_iter().flatten());
+        }
+        all
+    }
+
+    /// The mount points that a definition can use on its owner.
+    pub(crate) fn mount_points(&self, definition: &Package) -> Vec<String> {
+        let packages = self.bases_of(definition).into_iter().chain([definition]);
+        packages.flat_map(Package::mount_points).map(str::to_owned).collect()
+    }
+
+    fn bases_of(&self, definition: &Package) -> Vec<&Package> {
+        let direct = definition.constraints.with.iter().filter_map(|name| self.packages.get(name));
+        let bases = direct.flat_map(|base| colocated_bases(self, base).into_iter().chain([base]));
+        bases.map(|base| &base.definition).collect()
+    }
+
+    /// Tests a standby for the ports that the owner has reported.
+    fn listener_probes(&self, entry: &PackageEntry, standby: NodeId) -> Option<Vec<Requirement>> {
+        let package = &entry.definition;
+        let owner = entry.owner.as_ref()?.node;
+        let probed = self.probed(&package.name, owner).filter(|it| it.revision == entry.revision)?;
+        // Packages that never share a node may use the same ports.
+        let is_displaced = |other: &PackageEntry| {
+            other.is_owned_by(standby)
+                && (package.constraints.apart_from.contains(&other.definition.name)
+                    || other.definition.constraints.apart_from.contains(&package.name))
+        };
+        let may_be_freed = !probed.listeners.is_empty() && self.packages.values().any(is_displaced);
+        let owners_address = self.nodes.get(&owner)?.address.ip();
+        let own_address = self.nodes.get(&standby)?.address.ip();
+        let probe = |(resource, mut listener): (ResourceName, Listener)| {
+            if listener.address.ip() == owners_address {
+                listener.address.set_ip(own_address);
+            }
+            Requirement::probe(resource, "kind", Probe::Listener { wanted: listener, may_be_freed })
+        };
+        Some(probed.listeners.iter().cloned().map(probe).collect())
+    }
+}
