@@ -40,7 +40,7 @@ fn describe_size(limit: Limit, size: Option<u64>) -> String {
 }
 
 /// Formats a byte count with a unit: `128 KiB`.
-pub fn in_units(bytes: usize) -> String {
+pub(crate) fn in_units(bytes: usize) -> String {
     const KIB: usize = 1 << 10;
     const MIB: usize = 1 << 20;
     match bytes {
@@ -62,7 +62,7 @@ pub fn read(from: impl Read, limit: Limit) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_open(file: &File, limit: Limit) -> io::Result<Vec<u8>> {
+pub(crate) fn read_open(file: &File, limit: Limit) -> io::Result<Vec<u8>> {
     let found = file.metadata()?;
     read_sized(file, limit, found.is_file().then_some(found.len()))
 }
@@ -71,7 +71,7 @@ pub fn read_open(file: &File, limit: Limit) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_file(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
+pub(crate) fn read_file(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
     read_open(&File::open(path)?, limit)
 }
 
@@ -79,7 +79,7 @@ pub fn read_file(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 /// As [`read`], and if the file is in another encoding.
-pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
+pub(crate) fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
     read_open_text(&File::open(path)?, limit)
 }
 
@@ -87,7 +87,7 @@ pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
 ///
 /// # Errors
 /// As [`read_text`].
-pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
+pub(crate) fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
     match decode(file, limit)? {
         (text, false) => Ok(text),
         // The message never quotes the file, which may hold a secret.
@@ -99,7 +99,7 @@ pub fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_open_lossy(file: &File, limit: Limit) -> io::Result<String> {
+pub(crate) fn read_open_lossy(file: &File, limit: Limit) -> io::Result<String> {
     Ok(decode(file, limit)?.0)
 }
 

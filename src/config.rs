@@ -16,27 +16,27 @@ use crate::package::file::{At, Diagnostics, Keys, Sheet};
 use crate::package::{Millis, NodeName, PackageName, Problems};
 
 /// The size limit for agent, client and package configuration files.
-pub const FILE_LIMIT: Limit = Limit { of: "the file", bytes: FILE_MAX_BYTES };
+pub(crate) const FILE_LIMIT: Limit = Limit { of: "the file", bytes: FILE_MAX_BYTES };
 /// The cluster port: TCP for Raft and the API, UDP for leases.
-pub const PORT_DEFAULT: u16 = 7420;
-pub const AGENT_GRACE_DEFAULT: Millis = Millis::from_secs(15);
+pub(crate) const PORT_DEFAULT: u16 = 7420;
+pub(crate) const AGENT_GRACE_DEFAULT: Millis = Millis::from_secs(15);
 /// The file in the state directory that records this node's removal.
-pub const REMOVAL_FILE: &str = "removed.json";
+pub(crate) const REMOVAL_FILE: &str = "removed.json";
 /// The file in the state directory that marks a witness. Agent and keeper need this before they have read the log.
-pub const WITNESS_FILE: &str = "witness";
+pub(crate) const WITNESS_FILE: &str = "witness";
 const AGENT_GRACE: RangeInclusive<Millis> = Millis::from_secs(5)..=Millis::from_secs(300);
 pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
 /// Smaller values would cause constant snapshots. With larger ones, the log's size triggers a snapshot first
 /// (docs/internals/storage.md).
-pub const SNAPSHOT_PERIOD: RangeInclusive<u32> = 100..=1_000_000;
+pub(crate) const SNAPSHOT_PERIOD: RangeInclusive<u32> = 100..=1_000_000;
 /// The default watchdog timeout, unless the profile requires a longer one.
-pub const WATCHDOG_TIMEOUT_DEFAULT: Millis = Millis::from_secs(10);
+pub(crate) const WATCHDOG_TIMEOUT_DEFAULT: Millis = Millis::from_secs(10);
 /// A shorter timeout would reset healthy machines, and a longer one would be useless.
-pub const WATCHDOG_TIMEOUT: RangeInclusive<Millis> = Millis::from_secs(2)..=Millis::from_secs(600);
-pub const HISTORY_AGE_DEFAULT: Millis = Millis::from_secs(90 * DAY_S);
+pub(crate) const WATCHDOG_TIMEOUT: RangeInclusive<Millis> = Millis::from_secs(2)..=Millis::from_secs(600);
+pub(crate) const HISTORY_AGE_DEFAULT: Millis = Millis::from_secs(90 * DAY_S);
 const HISTORY_AGE: RangeInclusive<Millis> = Millis::from_secs(DAY_S)..=Millis::from_secs(3650 * DAY_S);
 const DAY_S: u64 = 24 * 60 * 60;
-pub const HISTORY_MIB_DEFAULT: u32 = 64;
+pub(crate) const HISTORY_MIB_DEFAULT: u32 = 64;
 const HISTORY_MIB: RangeInclusive<u32> = 4..=100_000;
 /// The top-level keys of `agent.toml`.
 pub const KEYS: &[&str] = &[
@@ -266,12 +266,12 @@ impl Places {
     }
 
     /// The shared secret with which nodes can join.
-    pub fn secret_file(&self) -> PathBuf {
+    pub(crate) fn secret_file(&self) -> PathBuf {
         self.root.join("etc/pkgctl/secret")
     }
 
     /// The path where `init` looks for a package file that is not in the working directory.
-    pub fn package_file(&self, package: &PackageName) -> PathBuf {
+    pub(crate) fn package_file(&self, package: &PackageName) -> PathBuf {
         self.root.join("etc/pkgctl/packages").join(format!("{package}.toml"))
     }
 
@@ -283,12 +283,12 @@ impl Places {
     }
 
     /// Holds the node's identity and store, which survive reboots.
-    pub fn state_dir(&self) -> PathBuf {
+    pub(crate) fn state_dir(&self) -> PathBuf {
         self.root.join("var/lib/pkgctl")
     }
 
     /// Whether this node joined its cluster as a witness.
-    pub fn is_witness(&self) -> bool {
+    pub(crate) fn is_witness(&self) -> bool {
         self.state_dir().join(WITNESS_FILE).exists()
     }
 
@@ -314,7 +314,7 @@ impl Places {
 
     /// The socket of the process that shares one port between this node and others. It exists only if the port is
     /// shared.
-    pub fn shared_port(&self) -> PathBuf {
+    pub(crate) fn shared_port(&self) -> PathBuf {
         self.run_dir().join("shared-port")
     }
 
@@ -324,7 +324,7 @@ impl Places {
     }
 
     /// pkgctl's own directories, which must not be mounted over.
-    pub fn own_dirs(&self) -> Vec<PathBuf> {
+    pub(crate) fn own_dirs(&self) -> Vec<PathBuf> {
         vec![self.state_dir(), self.run_dir(), self.log_dir(), self.root.join("etc/pkgctl")]
     }
 
@@ -333,7 +333,7 @@ impl Places {
     }
 
     /// A package's log on this node.
-    pub fn package_log(&self, package: &PackageName) -> PathBuf {
+    pub(crate) fn package_log(&self, package: &PackageName) -> PathBuf {
         self.log_dir().join("packages").join(format!("{package}.log"))
     }
 }

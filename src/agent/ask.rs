@@ -21,7 +21,7 @@ use crate::raft::RaftStatus;
 /// A request to one node's agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AgentRequest {
+pub(crate) enum AgentRequest {
     /// Asks which of these keepers the node's keeper can reach, and which of them are ready to vote (rule 14).
     Reach { keepers: BTreeSet<NodeId> },
     /// Asks the leader why a cluster change is pending.
@@ -87,7 +87,7 @@ pub enum AgentRequest {
 /// The response to an [`AgentRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum AgentResponse {
+pub(crate) enum AgentResponse {
     /// The keepers that responded, and whether each is ready to vote.
     Reached(BTreeMap<NodeId, bool>),
     /// Why a cluster change is pending. `None` unless the responder is the leader and the wait has persisted.

@@ -221,7 +221,7 @@ impl<P: Platform> Agent<P> {
     }
 
     /// An error with upgrade instructions, if the member's version is too old for this cluster.
-    pub fn too_old(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn too_old(&self, node: NodeId) -> Option<String> {
         let level = self.consensus.read(|state| state.level);
         let program = self.programs.too_old(node, level)?;
         let name = self.consensus.read(|state| state.name_of(node));

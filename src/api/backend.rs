@@ -45,7 +45,7 @@ pub enum BackendError {
 }
 
 /// Lifetime of a join token that an operator creates, in seconds. It allows time to copy the token manually.
-pub const TOKEN_VALID_S: u64 = 3600;
+pub(crate) const TOKEN_VALID_S: u64 = 3600;
 
 /// A join token that is not in the log yet.
 #[derive(Clone, Debug)]

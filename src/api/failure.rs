@@ -36,7 +36,7 @@ impl ApiError {
     }
 
     /// Whether the current cluster state caused the rejection, so that a retry may succeed.
-    pub fn is_conflict(&self) -> bool {
+    pub(crate) fn is_conflict(&self) -> bool {
         self.status == StatusCode::CONFLICT
     }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod credentials;
-pub mod diagnostics;
+pub(crate) mod diagnostics;
 mod finding_kind;
 pub mod health;
 pub mod journal;
@@ -250,7 +250,7 @@ pub struct NodeRequest {
 /// `POST /v1/packages/P/stop`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct StopRequest {
+pub(crate) struct StopRequest {
     pub scope: StopScope,
     /// Halt even if that discards unsaved data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -260,7 +260,7 @@ pub struct StopRequest {
 /// `POST /v1/packages/P/move`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MoveRequest {
+pub(crate) struct MoveRequest {
     /// The new owner; the next eligible node of the list when absent.
     #[serde(default)]
     pub to: Option<NodeName>,
@@ -286,7 +286,7 @@ pub struct RemoveRequest {
 
 /// `POST /v1/plan`: previews a definition without storing it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PlanRequest {
+pub(crate) struct PlanRequest {
     pub definition: Package,
 }
 
@@ -422,7 +422,7 @@ pub struct Stopped {
 /// `POST /v1/cluster/init`, on a node that is in no cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct InitRequest {
+pub(crate) struct InitRequest {
     /// The cluster's name.
     pub name: ClusterName,
     #[serde(default)]
@@ -459,7 +459,7 @@ pub struct IssuedToken {
 
 /// `GET /v1/whoami`: the caller's identity and permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asker {
+pub(crate) struct Asker {
     /// The caller's name in the ledger, such as `root` or `operator noc`.
     pub who: String,
     #[serde(flatten)]
@@ -471,7 +471,7 @@ pub struct Asker {
 /// `PUT /v1/cluster/profile`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ProfileRequest {
+pub(crate) struct ProfileRequest {
     pub profile: Profile,
 }
 
@@ -524,7 +524,7 @@ pub struct LogPart {
 /// `PUT /v1/cluster/clients/NAME`: a certificate for an operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ClientRequest {
+pub(crate) struct ClientRequest {
     /// A certificate signing request in PEM format. Only its public key is used.
     pub request: String,
     /// The user's permissions. A new user needs them. If omitted, an existing user's are unchanged.
@@ -534,7 +534,7 @@ pub struct ClientRequest {
 
 /// The response to a [`ClientRequest`]: everything that a client needs, apart from its private key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClientIssued {
+pub(crate) struct ClientIssued {
     /// The operator's certificate, PEM.
     pub certificate: String,
     /// The CA certificate, PEM.
@@ -551,7 +551,7 @@ pub struct ClientIssued {
 
 /// `GET /v1/cluster/clients`, an element for each operator that was ever given a certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClientView {
+pub(crate) struct ClientView {
     pub name: ClientName,
     /// The user's record, including when it was admitted and revoked.
     #[serde(flatten)]
@@ -575,9 +575,9 @@ pub struct Progress {
 }
 
 /// Error code of a join with a used, expired or unknown token.
-pub const TOKEN_REFUSED: &str = "token_refused";
+pub(crate) const TOKEN_REFUSED: &str = "token_refused";
 /// Error code of a join whose token names an unreachable member.
-pub const MEMBER_UNREACHABLE: &str = "member_unreachable";
+pub(crate) const MEMBER_UNREACHABLE: &str = "member_unreachable";
 /// The error code of a join that failed for another reason.
 pub(crate) const NOT_JOINED: &str = "not_joined";
 

@@ -54,7 +54,7 @@ const RAFTDB: &[(&str, &str)] =
 const RANGE: &str = "-range";
 
 /// Expands the aliases in a command line.
-pub fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn spelled_out(argv: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut argv: Vec<OsString> = argv.into_iter().collect();
     let called = argv.first().map_or_default(PathBuf::from);
     let name = called.file_name().and_then(|name| name.to_str()).unwrap_or_default();

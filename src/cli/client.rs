@@ -27,13 +27,13 @@ use crate::net::http::{ANSWER_TIME_MAX, Call, Endpoint, HttpError, HttpResponse,
 use crate::net::tls::Expect;
 
 /// The header that carries a change's idempotency key.
-pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Overall timeout of a GET. No GET asks the agent to wait for more than a few seconds.
 const GET_WITHIN: Duration = Duration::from_secs(20);
 /// Timeout of one GET attempt if there are several agents. An agent waits up to three seconds for a leader.
 const GET_TRY_WITHIN: Duration = Duration::from_secs(6);
 /// Timeout of one attempt at an idempotent change. The agent waits up to ten seconds for a leader.
-pub const CHANGE_TRY_WITHIN: Duration = Duration::from_secs(12);
+pub(crate) const CHANGE_TRY_WITHIN: Duration = Duration::from_secs(12);
 /// Connection timeout if there are several agents.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// How long a change is retried after a lost response.
@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Fails unless the user selected a single agent. For subcommands that apply to one node.
-    pub fn named_one(&self, verb: &str) -> Result<(), Failed> {
+    pub(crate) fn named_one(&self, verb: &str) -> Result<(), Failed> {
         if self.endpoints.one_named {
             return Ok(());
         }
@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Fails unless the local agent is selected. For subcommands that use this machine's files.
-    pub fn on_this_node(&self, verb: &str) -> Result<(), Failed> {
+    pub(crate) fn on_this_node(&self, verb: &str) -> Result<(), Failed> {
         if self.is_on_this_node() {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl Client {
     }
 
     /// Whether requests go only to the local agent.
-    pub fn is_on_this_node(&self) -> bool {
+    pub(crate) fn is_on_this_node(&self) -> bool {
         self.endpoints.ways.iter().all(|way| matches!(way, Way::Socket(_)))
     }
 
@@ -120,7 +120,7 @@ impl Client {
 
     /// A client for following an accepted change. An unreachable agent or a missing leader does not mean that the
     /// change failed, so queries are retried, and a timeout reports the change as still in progress.
-    pub fn after_change(&self) -> Self {
+    pub(crate) fn after_change(&self) -> Self {
         Self { after_change: true, ..self.clone() }
     }
 

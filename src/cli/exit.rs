@@ -70,7 +70,7 @@ impl Failed {
     }
 
     /// The cluster refused the request.
-    pub fn rejected(message: String) -> Self {
+    pub(crate) fn rejected(message: String) -> Self {
         Self::new(4, message)
     }
 
@@ -89,7 +89,7 @@ impl Failed {
     }
 
     /// The manual step in the message is required first.
-    pub fn by_hand(message: String) -> Self {
+    pub(crate) fn by_hand(message: String) -> Self {
         Self::new(7, message)
     }
 
@@ -114,12 +114,12 @@ impl Failed {
         self
     }
 
-    pub fn no_such_key(message: String) -> Self {
+    pub(crate) fn no_such_key(message: String) -> Self {
         Self::new(10, message)
     }
 
     /// A key that must be new already exists.
-    pub fn already_set(message: String) -> Self {
+    pub(crate) fn already_set(message: String) -> Self {
         Self::new(11, message)
     }
 
@@ -129,13 +129,13 @@ impl Failed {
     }
 
     /// Attaches an API error code.
-    pub fn with_code(mut self, code: Option<String>) -> Self {
+    pub(crate) fn with_code(mut self, code: Option<String>) -> Self {
         self.refused = code;
         self
     }
 
     /// Attaches results, so that `--json` prints them in the same document as the error.
-    pub fn with_found(mut self, found: &impl Serialize) -> Self {
+    pub(crate) fn with_found(mut self, found: &impl Serialize) -> Self {
         self.found = serde_json::to_value(found).unwrap_or_default();
         self
     }
@@ -160,7 +160,7 @@ impl Failed {
 
     /// The `--json` document. Attached results are merged into it if they are an object, and otherwise appear under
     /// `found`.
-    pub fn as_json(&self) -> Value {
+    pub(crate) fn as_json(&self) -> Value {
         let mut object = match &self.found {
             Value::Null => Map::new(),
             Value::Object(found) => found.clone(),
@@ -191,12 +191,12 @@ impl Failed {
     }
 
     /// Whether an agent refused the request with one of these codes.
-    pub fn is_any_of(&self, codes: &[&str]) -> bool {
+    pub(crate) fn is_any_of(&self, codes: &[&str]) -> bool {
         self.refused.as_deref().is_some_and(|code| codes.contains(&code))
     }
 
     /// Whether the cluster refused the request.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         self.code == 4
     }
 

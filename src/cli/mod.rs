@@ -6,7 +6,7 @@
 
 pub mod alias;
 pub mod exit;
-pub mod grammar;
+pub(crate) mod grammar;
 pub mod print;
 pub mod reach;
 
@@ -120,7 +120,7 @@ pub async fn perform(options: &GlobalOptions, command: &Command) -> Result<(), F
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until the agent responds to status requests.
-pub async fn until_it_answers(options: &GlobalOptions) -> Result<(), Failed> {
+pub(crate) async fn until_it_answers(options: &GlobalOptions) -> Result<(), Failed> {
     let client = options.api_client()?;
     while client.get::<Status>(Route::Status).await.is_err() {
         sleep(POLL_INTERVAL).await;
@@ -129,7 +129,7 @@ pub async fn until_it_answers(options: &GlobalOptions) -> Result<(), Failed> {
 }
 
 /// Waits until the selected node is a voter, and prints each step.
-pub async fn until_it_votes(options: &GlobalOptions) -> Result<(), Failed> {
+pub(crate) async fn until_it_votes(options: &GlobalOptions) -> Result<(), Failed> {
     cluster::wait_for_vote_of(&options.api_client()?, &options.out(), None).await
 }
 

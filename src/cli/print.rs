@@ -76,7 +76,7 @@ impl Out {
         self.brief_until.is_none_or(|until| Instant::now() >= until)
     }
 
-    pub fn is_json(self) -> bool {
+    pub(crate) fn is_json(self) -> bool {
         self.json
     }
 
@@ -129,7 +129,7 @@ impl Out {
     }
 
     /// A warning line.
-    pub fn warn(self, text: &str) {
+    pub(crate) fn warn(self, text: &str) {
         let style = anstyle::AnsiColor::Yellow.on_default();
         let text = readable(text);
         match (self.json, self.colour) {

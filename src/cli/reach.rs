@@ -38,7 +38,7 @@ pub enum Way {
 
 /// The agents of one cluster, in the order in which they are tried.
 #[derive(Clone, Debug)]
-pub struct Endpoints {
+pub(crate) struct Endpoints {
     /// At least one.
     pub ways: Vec<Way>,
     /// Whether one specific agent was selected, through its socket or a single `--endpoint`.
@@ -112,7 +112,7 @@ fn identity(named: Option<PathBuf>, places: &Places) -> Result<Arc<Credentials>,
 }
 
 /// The user's configuration directory: `$XDG_CONFIG_HOME/pkgctl` or `~/.config/pkgctl`.
-pub fn config_dir() -> Option<PathBuf> {
+pub(crate) fn config_dir() -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let config = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
     Some(config.join("pkgctl"))

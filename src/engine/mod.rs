@@ -25,7 +25,8 @@ pub mod replication;
 pub mod reporting;
 pub mod scheduling;
 
-pub use self::apply::{Applied, apply, apply_blank, apply_membership};
+pub(crate) use self::apply::apply_blank;
+pub use self::apply::{Applied, apply, apply_membership};
 pub use self::base::ids::{ClusterId, FOUNDER, Incarnation, LogIndex, NodeId, Nonce, SessionId, SetId, Token};
 pub use self::base::profile::Profile;
 pub use self::base::time::{BootTime, HolderTime, VoterTime, WallMillis};

@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use super::tap::{BROADCAST, Frame, Mac};
 
 /// Ethernet protocol number.
-pub const ETHERTYPE: u16 = 0x0806;
+pub(crate) const ETHERTYPE: u16 = 0x0806;
 /// Offset of the sender's IPv4 address in a packet.
-pub const SENDER_IP_OFFSET: u32 = 14;
+pub(crate) const SENDER_IP_OFFSET: u32 = 14;
 /// Hardware type Ethernet, protocol type IPv4, their address lengths.
 const HEAD: [u8; 6] = [0, 1, 8, 0, 6, 4];
 const REQUEST: u8 = 1;

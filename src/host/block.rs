@@ -52,7 +52,7 @@ pub fn number(path: &Path) -> io::Result<DeviceNumber> {
 }
 
 /// Whether a device is missing but may still appear because the machine booted recently.
-pub fn may_still_come(path: &Path) -> bool {
+pub(crate) fn may_still_come(path: &Path) -> bool {
     let is_there = number(path).is_ok_and(|number| !awaits_its_map(number));
     !is_there && boot_now() < BootTime::default() + DISCOVERY_TIME
 }
@@ -65,7 +65,7 @@ fn awaits_its_map(number: DeviceNumber) -> bool {
 }
 
 /// A device and all devices below it: a partition's disk, and the components of a map or array.
-pub fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
+pub(crate) fn beneath(number: DeviceNumber) -> BTreeSet<DeviceNumber> {
     let mut found = BTreeSet::new();
     let mut pending = vec![number];
     while let Some(number) = pending.pop() {
@@ -134,13 +134,13 @@ pub fn is_free(path: &Path) -> io::Result<bool> {
 }
 
 /// Whether an error means that the device does not exist.
-pub fn is_absence(e: &io::Error) -> bool {
+pub(crate) fn is_absence(e: &io::Error) -> bool {
     let gone = [Errno::ENOENT, Errno::ENXIO, Errno::ENODEV];
     gone.iter().any(|errno| e.raw_os_error() == Some(*errno as i32))
 }
 
 /// Names of the devices that are stacked on this one or on a partition of it: maps, arrays.
-pub fn stacked_on(number: DeviceNumber) -> Vec<String> {
+pub(crate) fn stacked_on(number: DeviceNumber) -> Vec<String> {
     let dir = PathBuf::from(format!("/sys/dev/block/{number}"));
     let mut dirs = vec![dir.join("holders")];
     let parts = fs::read_dir(&dir).into_iter().flatten().flatten().map(|e| e.path());
@@ -150,7 +150,7 @@ pub fn stacked_on(number: DeviceNumber) -> Vec<String> {
 }
 
 /// The name and backing file of each loop device whose file is below `dir`.
-pub fn loops_below(dir: &str) -> Vec<(String, String)> {
+pub(crate) fn loops_below(dir: &str) -> Vec<(String, String)> {
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let backing = devices.filter_map(|device| {
         let file = fs::read_to_string(device.path().join("loop/backing_file")).ok()?;
@@ -160,7 +160,7 @@ pub fn loops_below(dir: &str) -> Vec<(String, String)> {
 }
 
 /// The system ID in the output of `lvm systemid`, if the node has one.
-pub fn lvm_system_id(output: &str) -> Option<&str> {
+pub(crate) fn lvm_system_id(output: &str) -> Option<&str> {
     output.trim().strip_prefix("system ID:").map(str::trim).filter(|id| !id.is_empty())
 }
 

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::base::time::{BootTime, HolderTime, VoterTime, WallMillis};
 
-pub use rates::Rates;
-pub use step::{Now, Raw, advance, armed_at};
+pub(crate) use rates::Rates;
+pub(crate) use step::armed_at;
+pub use step::{Now, Raw, advance};
 
 /// A reading is *tight* if its first and last system calls are at most this far apart.
 const TIGHT_NS: u64 = 20_000;
@@ -61,7 +62,7 @@ impl Clock {
 
     /// When to arm a kernel timer (CLOCK_BOOTTIME, absolute) for a deadline of the holder's clock: never later than the
     /// deadline, whichever of the two clocks runs faster.
-    pub fn arm_at(&self, deadline: HolderTime) -> BootTime {
+    pub(crate) fn arm_at(&self, deadline: HolderTime) -> BootTime {
         let inner = self.step();
         armed_at(inner.now, deadline, inner.rates.shortening())
     }
@@ -69,7 +70,7 @@ impl Clock {
     /// The relative difference between the rates of CLOCK_BOOTTIME and CLOCK_MONOTONIC_RAW over the last few seconds,
     /// if it exceeds rho/2 (heavy slewing). Positive if CLOCK_BOOTTIME is slower, which shortens armed deadlines.
     /// `status` reports the skew.
-    pub fn skewed(&self) -> Option<f64> {
+    pub(crate) fn skewed(&self) -> Option<f64> {
         self.step().rates.skewed()
     }
 
@@ -97,7 +98,7 @@ pub(crate) fn monotonic_us() -> u64 {
 }
 
 /// The wall-clock time, for display.
-pub fn wall_now() -> WallMillis {
+pub(crate) fn wall_now() -> WallMillis {
     WallMillis(nanos(ClockId::CLOCK_REALTIME) / 1_000_000)
 }
 

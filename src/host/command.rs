@@ -45,7 +45,7 @@ pub(crate) async fn run(program: &str, arguments: &[&str], within: Duration, kee
 }
 
 /// Runs a program with arguments and additional environment variables.
-pub async fn run_with(
+pub(crate) async fn run_with(
     program: &str,
     arguments: &[&str],
     environment: &BTreeMap<String, String>,
@@ -56,7 +56,7 @@ pub async fn run_with(
 }
 
 /// Like [`run_with`], and writes `input` to the program's standard input.
-pub async fn run_fed(
+pub(crate) async fn run_fed(
     program: &str,
     arguments: &[&str],
     environment: &BTreeMap<String, String>,

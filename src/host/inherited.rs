@@ -24,7 +24,7 @@ impl Descriptors {
     ///
     /// # Errors
     /// A descriptor is already closed.
-    pub fn leave_open(&self, open: bool) -> Result<(), Errno> {
+    pub(crate) fn leave_open(&self, open: bool) -> Result<(), Errno> {
         let flags = if open { FdFlag::empty() } else { FdFlag::FD_CLOEXEC };
         self.0.iter().try_for_each(|fd| {
             // SAFETY: the number is only used for this call, which refuses one that is closed.

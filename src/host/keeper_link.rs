@@ -77,7 +77,7 @@ async fn reconnect_loop(keeper: KeeperStart, requests: Receiver<ToKeeper>, event
 }
 
 /// Asks the keeper to exit, on a separate connection, and waits up to `within`. An absent keeper is not an error.
-pub async fn end_keeper(socket: &Path, why: String, within: Duration) {
+pub(crate) async fn end_keeper(socket: &Path, why: String, within: Duration) {
     let ending = async {
         let (mut reader, _writer) = send_once(socket, &ToKeeper::End { why }).await?;
         tokio::io::copy(&mut reader, &mut tokio::io::sink()).await

@@ -12,7 +12,7 @@ use crate::engine::base::time::BootTime;
 
 /// Delivers SIGKILL to the process that created it. Children do not inherit the timer, and exec deletes it.
 #[derive(Debug)]
-pub struct KillTimer(Timer);
+pub(crate) struct KillTimer(Timer);
 
 impl KillTimer {
     /// Creates a disarmed timer.

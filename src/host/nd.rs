@@ -8,17 +8,17 @@ use etherparse::{Icmpv6Type, PacketBuilder};
 use super::tap::{Frame, Mac};
 
 /// Ethernet protocol number.
-pub const ETHERTYPE: u16 = 0x86dd;
+pub(crate) const ETHERTYPE: u16 = 0x86dd;
 /// Offsets in a packet without extension headers (neighbour discovery has none), in bytes.
-pub const NEXT_HEADER_OFFSET: u32 = 6;
+pub(crate) const NEXT_HEADER_OFFSET: u32 = 6;
 /// The ICMPv6 type.
-pub const TYPE_OFFSET: u32 = 40;
+pub(crate) const TYPE_OFFSET: u32 = 40;
 /// The target address.
-pub const TARGET_OFFSET: u32 = 48;
+pub(crate) const TARGET_OFFSET: u32 = 48;
 /// Next header ICMPv6.
-pub const ICMPV6: u8 = 58;
+pub(crate) const ICMPV6: u8 = 58;
 /// ICMPv6 type of an advertisement.
-pub const ADVERTISEMENT: u8 = 136;
+pub(crate) const ADVERTISEMENT: u8 = 136;
 /// Neighbour discovery requires this hop limit, which proves that no router forwarded the packet.
 const HOP_LIMIT: u8 = 255;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);

@@ -91,7 +91,7 @@ pub fn append(path: &Path) -> io::Result<File> {
 }
 
 /// Opens or creates a lock file. Other users must not even read it, because anyone who can open a file can lock it.
-pub fn lock_file(path: &Path) -> io::Result<File> {
+pub(crate) fn lock_file(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(PRIVATE_MODE);
     let file = options.custom_flags(libc::O_NOFOLLOW).open(path)?;

@@ -19,7 +19,7 @@ use tokio::io::unix::AsyncFd;
 /// Largest message, in bytes; the kernel's default buffer holds one.
 pub const PACKET_MAX_BYTES: usize = 128 << 10;
 /// Most descriptors in one message.
-pub const FDS_MAX: usize = 3;
+pub(crate) const FDS_MAX: usize = 3;
 
 /// A type that can safely be registered with tokio.
 ///
@@ -47,7 +47,7 @@ pub struct Packets(OwnedFd);
 
 /// A listening socket that is bound to a path.
 #[derive(Debug)]
-pub struct PacketListener(OwnedFd);
+pub(crate) struct PacketListener(OwnedFd);
 
 impl PacketListener {
     /// Binds a non-blocking listener to `path`, which must not exist. The directory's permissions control access.
@@ -118,12 +118,12 @@ impl Packets {
     }
 
     /// Takes over a descriptor.
-    pub fn from_fd(fd: OwnedFd) -> Self {
+    pub(crate) fn from_fd(fd: OwnedFd) -> Self {
         Self(fd)
     }
 
     /// Makes the kernel report the sender's PID with each message received on this end (SO_PASSCRED).
-    pub fn name_senders(&self) -> Result<(), Errno> {
+    pub(crate) fn name_senders(&self) -> Result<(), Errno> {
         setsockopt(&self.0, PassCred, &true)
     }
 

@@ -33,7 +33,7 @@ impl Process {
     }
 
     /// Takes over a descriptor that [`Process::open`] made in another process.
-    pub fn from_fd(fd: OwnedFd) -> Self {
+    pub(crate) fn from_fd(fd: OwnedFd) -> Self {
         Self(fd)
     }
 
@@ -75,7 +75,7 @@ impl Process {
     }
 
     /// Reaps the process. Returns `None` if it is still running or is not a child.
-    pub fn reap(&self) -> Option<ProcessExit> {
+    pub(crate) fn reap(&self) -> Option<ProcessExit> {
         let fd = libc::id_t::try_from(self.0.as_raw_fd()).ok()?;
         wait(libc::P_PIDFD, fd, libc::WEXITED | libc::WNOHANG).map(|(_, ended)| ended)
     }
@@ -121,12 +121,12 @@ pub(crate) fn handles_signal(pid: i32, signal: i32) -> bool {
 }
 
 /// A child that has exited but has not been reaped with [`reap_child`].
-pub fn ended_child() -> Option<Pid> {
+pub(crate) fn ended_child() -> Option<Pid> {
     wait(libc::P_ALL, 0, libc::WEXITED | libc::WNOHANG | libc::WNOWAIT).map(|(pid, _)| pid)
 }
 
 /// Whether there is any running or unreaped child.
-pub fn has_children() -> bool {
+pub(crate) fn has_children() -> bool {
     // SAFETY: Linux accepts a null siginfo pointer.
     let waited =
         unsafe { libc::waitid(libc::P_ALL, 0, std::ptr::null_mut(), libc::WEXITED | libc::WNOHANG | libc::WNOWAIT) };
@@ -134,7 +134,7 @@ pub fn has_children() -> bool {
 }
 
 /// Reaps an exited child, after which its PID can be reused.
-pub fn reap_child(pid: Pid) -> Option<ProcessExit> {
+pub(crate) fn reap_child(pid: Pid) -> Option<ProcessExit> {
     let number = libc::id_t::try_from(pid.as_raw()).ok()?;
     wait(libc::P_PID, number, libc::WEXITED | libc::WNOHANG).map(|(_, ended)| ended)
 }
@@ -172,7 +172,7 @@ impl From<Process> for OwnedFd {
 
 /// Sets the calling thread's name for `ps` and `top` (up to 15 bytes). The main thread's name is the process name,
 /// which would be `exe` for a process started as /proc/self/exe.
-pub fn name_thread(name: &str) {
+pub(crate) fn name_thread(name: &str) {
     let Ok(name) = CString::new(name) else { return };
     // Fails only for an invalid pointer.
     let _ = prctl::set_name(&name);
@@ -180,7 +180,7 @@ pub fn name_thread(name: &str) {
 
 /// Overwrites the command line that `ps` shows, truncated to the original's length. Only for a forked, single-threaded
 /// process that never execs.
-pub fn show_words(words: &[&str]) {
+pub(crate) fn show_words(words: &[&str]) {
     let Ok(stat) = read_stat("self") else { return };
     let (Some(start @ 1..), Some(end)) = (stat.arg_start, stat.arg_end) else { return };
     let (start, end) = (start as usize, end as usize);
@@ -198,30 +198,30 @@ pub fn show_words(words: &[&str]) {
 ///
 /// # Errors
 /// ESRCH if the parent has already exited. The caller must then exit.
-pub fn die_with_parent(parent: Pid) -> Result<(), Errno> {
+pub(crate) fn die_with_parent(parent: Pid) -> Result<(), Errno> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
     if getppid() == parent { Ok(()) } else { Err(Errno::ESRCH) }
 }
 
 /// Blocks all signals, so that only SIGKILL terminates this process.
-pub fn block_signals() -> Result<(), Errno> {
+pub(crate) fn block_signals() -> Result<(), Errno> {
     SigSet::all().thread_block()
 }
 
 /// Resets SIGCHLD so that exited children can be reaped. An ignored SIGCHLD is inherited across exec.
-pub fn keep_children() {
+pub(crate) fn keep_children() {
     // SAFETY: installs no handler.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_DFL) };
 }
 
 /// Ignores SIGCHLD, so that the kernel reaps children automatically.
-pub fn discard_children() {
+pub(crate) fn discard_children() {
     // SAFETY: installs no handler.
     unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) };
 }
 
 /// Restores the default signal mask and dispositions before a program starts.
-pub fn reset_signals() -> Result<(), Errno> {
+pub(crate) fn reset_signals() -> Result<(), Errno> {
     // Ignored signals stay ignored across exec. The Rust runtime ignores SIGPIPE, and posix_spawn ignores the two
     // signals that the C library keeps for itself, which its own signal() then refuses to touch; hence the bare call.
     // All zeroes is the kernel's "default, no flags, empty mask", whatever the order of the fields.
@@ -237,7 +237,7 @@ pub fn reset_signals() -> Result<(), Errno> {
 }
 
 /// Sets close-on-exec on all descriptors from `first` upwards.
-pub fn close_on_exec_from(first: i32) -> Result<(), Errno> {
+pub(crate) fn close_on_exec_from(first: i32) -> Result<(), Errno> {
     close_range(first, libc::CLOSE_RANGE_CLOEXEC).or_else(|refusal| {
         each_from(first, refusal, |fd| {
             // SAFETY: no arguments by reference.
@@ -247,7 +247,7 @@ pub fn close_on_exec_from(first: i32) -> Result<(), Errno> {
 }
 
 /// Closes all descriptors from `first` upwards. Only for a new process in which no value owns any of them.
-pub fn close_from(first: i32) -> Result<(), Errno> {
+pub(crate) fn close_from(first: i32) -> Result<(), Errno> {
     close_range(first, 0).or_else(|refusal| {
         each_from(first, refusal, |fd| {
             // SAFETY: the caller guarantees that no value owns the descriptor.

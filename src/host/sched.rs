@@ -14,11 +14,11 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 
 /// A leash only has to exit on time, so it takes precedence over the keeper.
-pub const LEASH_PRIORITY: i32 = 60;
+pub(crate) const LEASH_PRIORITY: i32 = 60;
 /// The priority of the keeper's threads that renew the lease.
 pub const KEEPER_PRIORITY: i32 = 50;
 /// The priority of the keeper's threads that start and stop resources: below renewals, but above ordinary processes.
-pub const HANDS_PRIORITY: i32 = 45;
+pub(crate) const HANDS_PRIORITY: i32 = 45;
 
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 /// The OOM killer picks any other process first. With −1000, a leak in pkgctl could take down the machine.
@@ -39,7 +39,7 @@ pub enum Scheduling {
 }
 
 impl Scheduling {
-    pub fn is_fifo(&self) -> bool {
+    pub(crate) fn is_fifo(&self) -> bool {
         matches!(self, Scheduling::Fifo)
     }
 
@@ -67,7 +67,7 @@ pub fn prefer_fifo(priority: i32) -> Scheduling {
 }
 
 /// Switches the calling thread to SCHED_OTHER.
-pub fn ordinary() -> Result<(), Errno> {
+pub(crate) fn ordinary() -> Result<(), Errno> {
     set_scheduler(libc::SCHED_OTHER, 0)
 }
 
@@ -88,7 +88,7 @@ fn set_scheduler(policy: i32, priority: i32) -> Result<(), Errno> {
 ///
 /// # Errors
 /// The reason why memory is not locked.
-pub fn lock_memory() -> Result<(), String> {
+pub(crate) fn lock_memory() -> Result<(), String> {
     let (soft, _) = getrlimit(Resource::RLIMIT_MEMLOCK)
         .map_err(|e| format!("cannot read the locked-memory limit: {}", e.desc()))?;
     if soft != RLIM_INFINITY {
@@ -103,12 +103,12 @@ pub fn lock_memory() -> Result<(), String> {
 ///
 /// # Errors
 /// Lowering the score needs CAP_SYS_RESOURCE.
-pub fn protect_from_oom() -> io::Result<()> {
+pub(crate) fn protect_from_oom() -> io::Result<()> {
     fs::write(OOM_SCORE, OOM_PROTECTED.to_string())
 }
 
 /// Restores an ordinary OOM score, limits and scheduling for a program. It only gives up privileges, so it needs none.
-pub fn reset_for_program() -> Result<(), Errno> {
+pub(crate) fn reset_for_program() -> Result<(), Errno> {
     ordinary()?;
     for (resource, limit) in PROGRAM_LIMITS {
         let (soft, hard) = getrlimit(resource)?;

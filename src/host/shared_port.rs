@@ -71,7 +71,7 @@ pub fn is_held(way: &Path) -> bool {
 
 /// A node's connection to the holder. Only connecting can block, briefly, if many nodes connect simultaneously.
 #[derive(Debug)]
-pub struct SharedPort(Packets);
+pub(crate) struct SharedPort(Packets);
 
 impl SharedPort {
     /// Connects to the holder and subscribes.
@@ -128,7 +128,7 @@ unsafe impl OwnsDescriptor for NodeEnd {}
 
 /// The holder's connection to a node.
 #[derive(Debug)]
-pub struct NodeEnd(Packets);
+pub(crate) struct NodeEnd(Packets);
 
 impl NodeEnd {
     pub fn new(packets: Packets) -> Self {

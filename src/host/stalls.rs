@@ -14,7 +14,7 @@ use super::sched::{LEASH_PRIORITY, prefer_fifo};
 pub const TICK: Duration = Duration::from_millis(10);
 
 /// The watching threads, which stop when this is dropped.
-pub struct CoreWatch {
+pub(crate) struct CoreWatch {
     /// Each thread exits when its sender is dropped.
     threads: Vec<(Sender<()>, JoinHandle<()>)>,
 }

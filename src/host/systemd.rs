@@ -19,7 +19,7 @@ pub(crate) const SEARCH_PATH: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// systemd's notification variables. Children must not inherit them, or they could notify on this process's behalf.
-pub const ENVIRONMENT: [&str; 3] = [NOTIFY_SOCKET, WATCHDOG_USEC, WATCHDOG_PID];
+pub(crate) const ENVIRONMENT: [&str; 3] = [NOTIFY_SOCKET, WATCHDOG_USEC, WATCHDOG_PID];
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 const WATCHDOG_USEC: &str = "WATCHDOG_USEC";
 const WATCHDOG_PID: &str = "WATCHDOG_PID";
@@ -55,7 +55,7 @@ struct Outbox {
 
 impl Systemd {
     /// Reads the settings from the environment. Without systemd, all methods do nothing.
-    pub fn of_environment() -> Self {
+    pub(crate) fn of_environment() -> Self {
         let socket = env::var_os(NOTIFY_SOCKET);
         let number = |name| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
         // Without WATCHDOG_PID, the watchdog applies to any process that sees the variable.
@@ -82,7 +82,7 @@ impl Systemd {
     }
 
     /// The longest time between two calls of [`Systemd::turned`]; none if there is no watchdog.
-    pub fn turn_within(&self) -> Option<Duration> {
+    pub(crate) fn turn_within(&self) -> Option<Duration> {
         self.watchdog_timeout.map(|watchdog_timeout| watchdog_timeout / PETS_PER_TIMEOUT)
     }
 

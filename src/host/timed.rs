@@ -59,7 +59,11 @@ impl TimedSocket {
     /// # Errors
     /// `TimedOut` if the deadline has passed. Otherwise the error from `send`, which is ENOTSOCK if it passed during
     /// the call.
-    pub fn send_before(&mut self, until: BootTime, send: impl FnOnce(&Socket) -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn send_before(
+        &mut self,
+        until: BootTime,
+        send: impl FnOnce(&Socket) -> io::Result<()>,
+    ) -> io::Result<()> {
         // Arm before reading the clock, so that the timer covers any pause between the check and the send.
         self.arm(until)?;
         let outcome = if boot_now() < until { send(&self.socket) } else { Err(io::ErrorKind::TimedOut.into()) };

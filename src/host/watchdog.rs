@@ -55,7 +55,7 @@ fn advice(why: &io::Error) -> &'static str {
 }
 
 /// The operations of a watchdog driver, abstracted for tests.
-pub trait Driver {
+pub(crate) trait Driver {
     /// Requests a timeout in seconds, and returns the one that the driver applied.
     fn set_timeout(&mut self, seconds: c_int) -> Result<c_int, Errno>;
     /// The timeout in seconds.
@@ -98,7 +98,7 @@ impl Driver for File {
 /// An armed watchdog. If it is dropped without [`Dog::disarm`], the countdown continues, as it does when the process
 /// dies.
 #[derive(Debug)]
-pub struct Dog<D = File> {
+pub(crate) struct Dog<D = File> {
     driver: D,
     timeout: Millis,
     reset_before: bool,
@@ -146,7 +146,7 @@ impl<D: Driver> Dog<D> {
     }
 
     /// Whether the driver reports that it caused the last reboot.
-    pub fn reset_before(&self) -> bool {
+    pub(crate) fn reset_before(&self) -> bool {
         self.reset_before
     }
 
@@ -154,7 +154,7 @@ impl<D: Driver> Dog<D> {
     ///
     /// # Errors
     /// The write failed, and the countdown continues.
-    pub fn pet(&mut self) -> io::Result<()> {
+    pub(crate) fn pet(&mut self) -> io::Result<()> {
         self.driver.put(PET)
     }
 
@@ -162,13 +162,13 @@ impl<D: Driver> Dog<D> {
     ///
     /// # Errors
     /// The write failed, and the countdown continues.
-    pub fn disarm(mut self) -> io::Result<()> {
+    pub(crate) fn disarm(mut self) -> io::Result<()> {
         self.driver.put(MAGIC_CLOSE)
     }
 }
 
 /// Whether the driver uses `nowayout` and so cannot be stopped. `None` if sysfs does not report it.
-pub fn no_way_out(path: &Path) -> Option<bool> {
+pub(crate) fn no_way_out(path: &Path) -> Option<bool> {
     let name = path.file_name()?.to_str()?;
     // `/dev/watchdog` is an alias of the first device.
     let name = if name == "watchdog" { "watchdog0" } else { name };

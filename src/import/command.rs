@@ -14,7 +14,7 @@ pub fn words(line: &str) -> Vec<String> {
 }
 
 /// Whether a line has pipes, redirections or command lists outside quotes.
-pub fn has_operators(line: &str) -> bool {
+pub(crate) fn has_operators(line: &str) -> bool {
     line.split(['"', '\'']).step_by(2).any(|unquoted| unquoted.contains(['|', '&', ';', '<', '>', '`']))
 }
 
@@ -24,7 +24,7 @@ pub fn program_of(path: &str) -> &str {
 }
 
 /// The service name, if the line only tests whether that service is running.
-pub fn probed_service(line: &str) -> Option<&str> {
+pub(crate) fn probed_service(line: &str) -> Option<&str> {
     let mut words = line.split_whitespace().filter(|word| !word.contains("/dev/null"));
     let program = words.next()?;
     let wanted = match program_of(program) {
@@ -51,12 +51,12 @@ fn shell_words(line: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Whether any part of a line runs a program that lists processes.
-pub fn lists_processes(line: &str) -> bool {
+pub(crate) fn lists_processes(line: &str) -> bool {
     shell_words(line).any(|word| matches!(program_of(word), "killall" | "pidof" | "pgrep" | "ps"))
 }
 
 /// Whether a line tests the host or its network, such as a gateway, file or link, rather than a service.
-pub fn tests_host(line: &str) -> bool {
+pub(crate) fn tests_host(line: &str) -> bool {
     const HOST_TESTS: &[&str] = &[
         "[",
         "arping",

@@ -119,7 +119,7 @@ pub(super) struct DraftSpec {
 
 impl DraftSpec {
     /// Reports a difference that could cause an outage or lose data. `why` ends with the remedy.
-    pub fn must_resolve(&mut self, at: (&str, usize), what: &str, why: impl Into<String>) {
+    pub(crate) fn must_resolve(&mut self, at: (&str, usize), what: &str, why: impl Into<String>) {
         let note = Note::new(at, ImportOutcome::ToFillIn, what, why);
         if !self.unresolved.contains(&note) {
             self.unresolved.push(note);
@@ -171,7 +171,7 @@ impl Part {
     }
 
     /// Whether pkgctl runs and replicates the server itself.
-    pub fn is_database(&self) -> bool {
+    pub(crate) fn is_database(&self) -> bool {
         matches!(self.kind, "postgresql" | "redis")
     }
 
@@ -183,7 +183,7 @@ impl Part {
         self.keys.iter().find(|(known, _)| *known == key)?.1.as_str()
     }
 
-    pub fn with_some(self, key: &'static str, value: Option<impl Into<Value>>) -> Self {
+    pub(crate) fn with_some(self, key: &'static str, value: Option<impl Into<Value>>) -> Self {
         match value {
             Some(value) => self.with(key, value),
             None => self,
@@ -345,7 +345,7 @@ impl Conversion {
     }
 
     /// The indexes of the packages, each after the packages that it depends on.
-    pub fn dependency_order(&self) -> Vec<usize> {
+    pub(crate) fn dependency_order(&self) -> Vec<usize> {
         let mut pending: BTreeMap<&str, usize> =
             self.packages.iter().map(|draft| draft.name.as_str()).zip(0..).collect();
         let mut order = Vec::new();

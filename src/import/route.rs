@@ -16,9 +16,9 @@ pub struct Route {
 }
 
 impl Route {
-    pub const DIFFERS: &str = "the route now has the floating address as its source, and an existing route to the \
+    pub(crate) const DIFFERS: &str = "the route now has the floating address as its source, and an existing route to the \
          same destination takes precedence";
-    pub const UNSUPPORTED: &str = "only plain routes to a network, through the interface of one of the package's \
+    pub(crate) const UNSUPPORTED: &str = "only plain routes to a network, through the interface of one of the package's \
          addresses, are imported: name the interface, remove other options and import again, or configure the route at \
          boot on every node";
 
@@ -37,7 +37,7 @@ impl Route {
     }
 
     /// Adds it to an address that it can use. False if there is none, or if the interface would be a guess.
-    pub fn add_to(&self, parts: &mut [Part]) -> bool {
+    pub(crate) fn add_to(&self, parts: &mut [Part]) -> bool {
         let mut usable: Vec<&mut Part> = parts.iter_mut().filter(|part| self.can_use(part)).collect();
         let has_gateway =
             |part: &Part| address_of(part).zip(self.via).is_some_and(|(subnet, via)| subnet.contains(&via));

@@ -15,7 +15,7 @@
 
 pub mod core;
 pub mod daemon;
-pub mod fork_server;
+pub(crate) mod fork_server;
 pub mod guard;
 pub mod ip;
 pub mod leash;

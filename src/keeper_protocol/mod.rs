@@ -26,9 +26,9 @@ pub use crate::resource::{Credentials, Place, ProgramSpec, Storage};
 /// Version of this protocol.
 pub const VERSION: u32 = 7;
 /// Oldest version that is served.
-pub const OLDEST_VERSION: u32 = 7;
+pub(crate) const OLDEST_VERSION: u32 = 7;
 /// The first version that supports in-place upgrades.
-pub const UPGRADES: u32 = 3;
+pub(crate) const UPGRADES: u32 = 3;
 /// Largest frame accepted, in bytes.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
 
@@ -308,7 +308,7 @@ fn is_zero(count: &u64) -> bool {
 
 impl LeaseView {
     /// Whether there is a session that is not over. It may not have a lease yet.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.session.is_some() && !self.over
     }
 }

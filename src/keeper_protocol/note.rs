@@ -1,6 +1,6 @@
 //! Writes and decodes the one note of the keeper's that agents act on.
 //!
-//! An agent also reads the notes of older keepers, back to 0.2.0, so the wording is part of the protocol.
+//! An agent also reads the notes of the previous release's keeper, so the wording is part of the protocol.
 
 use super::Place;
 use crate::package::Millis;

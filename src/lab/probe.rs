@@ -21,7 +21,7 @@ use super::waiting::connect_and_wait;
 pub const PROBE_EVERY: Duration = Duration::from_millis(5);
 /// Probe timeout. It is below the kernel's 1 s SYN retransmission delay, so a probe sent during an outage cannot
 /// succeed on a retry and make the outage look shorter.
-pub const PROBE_LIMIT: Duration = Duration::from_millis(900);
+pub(crate) const PROBE_LIMIT: Duration = Duration::from_millis(900);
 /// Maximum number of probes in flight; reached only when the machine stalls.
 const MAX_PROBES: usize = 1024;
 const MAX_ANSWER_BYTES: u64 = 4096;
@@ -152,7 +152,7 @@ fn parse(answer: &[u8]) -> Result<DemoReply> {
     if !head.starts_with("HTTP/1.1 200 ") {
         return Err(bad());
     }
-    serde_json::from_str(&body).map_err(|_| bad())
+    serde_json::from_str(body).map_err(|_| bad())
 }
 
 #[cfg(test)]

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 /// The name of the client, which is a node without a command of its own.
 pub const CLIENT: &str = "client";
 /// The length of the prefix that all nodes and the client share.
-pub const PREFIX_LEN: u8 = 24;
+pub(crate) const PREFIX_LEN: u8 = 24;
 const NETWORK: [u8; 3] = [10, 77, 0];
 /// Nodes are .11, .12, …; .100 and above are left for floating addresses, the client is .200.
 const FIRST_NODE: u8 = 11;
 const CLIENT_HOST: u8 = 200;
 /// One bridge, one /24: enough for every test, few enough for one machine.
-pub const MAX_NODES: usize = 16;
+pub(crate) const MAX_NODES: usize = 16;
 
 type Command = Box<dyn Fn(&LabNode) -> Vec<String> + Send + Sync>;
 

@@ -23,11 +23,11 @@ use super::moment::Moment;
 use super::probe::{Probe, ProbeResult};
 
 /// Acts of one actor at most this far apart are taken as continuous activity.
-pub const JOIN: Duration = Duration::from_millis(5);
+pub(crate) const JOIN: Duration = Duration::from_millis(5);
 /// The duration attributed to an isolated act: one heartbeat interval.
-pub const BEAT: Duration = Duration::from_millis(1);
+pub(crate) const BEAT: Duration = Duration::from_millis(1);
 /// An answer later than this proves nothing about the time its probe was sent.
-pub const LATE: Duration = Duration::from_millis(100);
+pub(crate) const LATE: Duration = Duration::from_millis(100);
 
 /// A fault, and the period around it that is evaluated.
 #[derive(Clone, Debug)]

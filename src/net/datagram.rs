@@ -124,7 +124,7 @@ impl Dropped {
 
 /// How many datagrams were dropped, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Drops([u64; Dropped::ALL.len()]);
+pub(crate) struct Drops([u64; Dropped::ALL.len()]);
 
 impl Drops {
     pub fn count(&mut self, why: Dropped) {
@@ -201,7 +201,7 @@ pub fn open(keys: &Keys, cluster: ClusterId, me: NodeId, bytes: &[u8]) -> Result
 }
 
 /// The unauthenticated cluster and receiver in the header, or `None` if this is not a pkgctl datagram.
-pub fn addressee(bytes: &[u8]) -> Option<(ClusterId, NodeId)> {
+pub(crate) fn addressee(bytes: &[u8]) -> Option<(ClusterId, NodeId)> {
     let header = bytes.get(..HEADER_BYTES).filter(|header| header.starts_with(&MAGIC))?;
     Some((ClusterId(number(&header[5..13])), NodeId(number(&header[25..33]))))
 }

@@ -40,7 +40,7 @@ pub async fn write(stream: &mut (impl AsyncWrite + Unpin), kind: u8, body: &[u8]
 
 /// The header of a frame whose body has not been read yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub(crate) struct Header {
     pub kind: u8,
     /// The length of the body, already checked against the limit.
     pub bytes: usize,
@@ -50,7 +50,7 @@ pub struct Header {
 ///
 /// # Errors
 /// [`FrameError::TooLarge`] when it announces more than `limit` allows for its kind.
-pub async fn read_header(
+pub(crate) async fn read_header(
     stream: &mut (impl AsyncRead + Unpin),
     limit: impl Fn(u8) -> usize,
 ) -> Result<Option<Header>, FrameError> {
@@ -76,7 +76,7 @@ pub async fn read_header(
 ///
 /// # Errors
 /// [`FrameError::CutOff`] or an I/O error.
-pub async fn read_body(stream: &mut (impl AsyncRead + Unpin), header: Header) -> Result<Vec<u8>, FrameError> {
+pub(crate) async fn read_body(stream: &mut (impl AsyncRead + Unpin), header: Header) -> Result<Vec<u8>, FrameError> {
     let mut body = Vec::with_capacity(header.bytes.min(FIRST_BYTES));
     let read = stream.take(header.bytes as u64).read_to_end(&mut body).await;
     match read {

@@ -38,13 +38,13 @@ use super::tls::{Accepted, ServerStream, ServerTls, Service};
 use crate::raft::peers::PeerService;
 
 /// Concurrent connections across all services.
-pub const CONNECTIONS_MAX: usize = 2048;
+pub(crate) const CONNECTIONS_MAX: usize = 2048;
 /// Concurrent connections to the API. The rest remain for members and handshakes, whatever the API's clients do.
 const API_CONNECTIONS_MAX: usize = 1024;
 /// Concurrent connections to the API with one user's or node's certificate.
 const API_CONNECTIONS_PER_CALLER: usize = 512;
 /// From the connection to the end of its TLS handshake.
-pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Concurrent handshakes per source address.
 pub const HANDSHAKES_PER_SOURCE: usize = 32;
 /// Concurrent joins and introductions.
@@ -53,7 +53,7 @@ pub const JOINS_MAX: usize = 8;
 /// introduction.
 pub const JOINS_PER_SOURCE: usize = 2;
 /// The minimum time for which a join occupies its slot. With [`JOINS_MAX`], it limits the rate of joins.
-pub const JOIN_TIME_MIN: Duration = Duration::from_secs(1);
+pub(crate) const JOIN_TIME_MIN: Duration = Duration::from_secs(1);
 /// The delay after a failed accept, for example when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BACKLOG: u32 = 256;

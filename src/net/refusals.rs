@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The interval between summaries.
-pub const TELL_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const TELL_EVERY: Duration = Duration::from_secs(10);
 /// The interval between summaries of connections from removed nodes.
-pub const TELL_REMOVED_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const TELL_REMOVED_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 struct State {
@@ -21,7 +21,7 @@ struct State {
 
 /// Refusals of one port.
 #[derive(Clone, Debug, Default)]
-pub struct Refusals(Arc<Mutex<State>>);
+pub(crate) struct Refusals(Arc<Mutex<State>>);
 
 impl Refusals {
     /// Records a refusal.

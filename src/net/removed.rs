@@ -23,7 +23,7 @@ pub struct Removed {
 
 impl Removed {
     /// The wire format. It is text, so that an older node displays it as an ordinary refusal.
-    pub fn to_text(self) -> String {
+    pub(crate) fn to_text(self) -> String {
         serde_json::to_string(&self).unwrap_or_default()
     }
 
@@ -38,7 +38,7 @@ impl Removed {
 
 /// Stores the first removal notification and wakes the tasks that wait for it.
 #[derive(Debug, Default)]
-pub struct RemovalNotice {
+pub(crate) struct RemovalNotice {
     notification: Mutex<Option<(Removed, NodeId)>>,
     arrived: Notify,
 }

@@ -12,7 +12,7 @@ use nix::errno::Errno;
 
 /// A socket file's device and inode. They are not reused while the socket is open, even if it is unlinked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SocketFile {
+pub(crate) struct SocketFile {
     device: u64,
     inode: u64,
 }
@@ -28,7 +28,7 @@ impl SocketFile {
     }
 
     /// Whether `path` refers to this file. False if the path cannot be examined.
-    pub fn is_at(self, path: &Path) -> bool {
+    pub(crate) fn is_at(self, path: &Path) -> bool {
         Self::at(path).is_ok_and(|found| found == self)
     }
 }

@@ -77,7 +77,7 @@ const EVERY_MAX: Millis = Millis::from_secs(24 * 3600);
 pub(crate) const TIMEOUT_DEFAULT: Millis = Millis::from_secs(5);
 const TIMEOUT_MIN: Millis = Millis(10);
 /// Longest time for one check.
-pub const TIMEOUT_MAX: Millis = Millis::from_secs(3600);
+pub(crate) const TIMEOUT_MAX: Millis = Millis::from_secs(3600);
 const FAILURES_DEFAULT: u32 = 3;
 const FAILURES_MAX: u32 = 100;
 

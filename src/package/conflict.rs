@@ -155,7 +155,7 @@ fn nest(one: &str, other: &str) -> bool {
 
 /// Every conflict of a package with others, in the order of its resources. An earlier definition of the same package
 /// among the others does not count.
-pub fn conflicts<'p>(package: &Package, others: impl IntoIterator<Item = &'p Package>) -> Vec<Conflict> {
+pub(crate) fn conflicts<'p>(package: &Package, others: impl IntoIterator<Item = &'p Package>) -> Vec<Conflict> {
     find_conflicts(package, others, true)
 }
 

@@ -263,11 +263,6 @@ impl Constraints {
     pub fn bases(&self) -> impl Iterator<Item = &PackageName> {
         self.after.iter().chain(&self.with)
     }
-
-    /// Whether all constraints have their defaults. Members at level 1 support no other values.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 /// Parses the constraints. Invalid values are reported and replaced by defaults. `all_nodes` is true for `nodes =
@@ -354,10 +349,10 @@ fn needs(keys: &Keys<'_>, report: &mut Diagnostics) -> BTreeMap<String, u32> {
 }
 
 /// The rule for capacity names, for error messages.
-pub const CAPACITY_RULE: &str = "use 1 to 32 characters from a-z 0-9 _ and begin with a letter";
+pub(crate) const CAPACITY_RULE: &str = "use 1 to 32 characters from a-z 0-9 _ and begin with a letter";
 
 /// Whether `word` is a valid capacity name.
-pub fn is_capacity(word: &str) -> bool {
+pub(crate) fn is_capacity(word: &str) -> bool {
     let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     (1..=32).contains(&word.len()) && word.starts_with(|c: char| c.is_ascii_lowercase()) && word.chars().all(is_part)
 }
@@ -419,7 +414,7 @@ mod tests {
             "after = [\"a\", \"b\"]\nwith = [\"c\"]",
         ] {
             let package = parse("p", &with(keys)).unwrap_or_else(|problems| panic!("{keys}: {problems}"));
-            assert_eq!(package.constraints.is_default(), keys.is_empty(), "{keys}");
+            assert_eq!(package.constraints == Constraints::default(), keys.is_empty(), "{keys}");
             assert_eq!(parse("p", &to_toml(&package)).unwrap(), package, "{keys}");
             let json = serde_json::to_string(&package).unwrap();
             assert_eq!(serde_json::from_str::<crate::package::Package>(&json).unwrap(), package, "{json}");

@@ -152,7 +152,7 @@ impl Package {
 
     /// The definition as in its file: with `nodes = ["*"]`, the node list that the cluster filled in is removed.
     #[must_use]
-    pub fn as_written(mut self) -> Self {
+    pub(crate) fn into_written(mut self) -> Self {
         if self.constraints.all_nodes {
             self.nodes.clear();
         }
@@ -171,7 +171,7 @@ impl Package {
     }
 
     /// The first resource that lease expiry does not stop. Only fencing the node is certain to stop it.
-    pub fn unenforced(&self) -> Option<&Resource> {
+    pub(crate) fn unenforced(&self) -> Option<&Resource> {
         self.on(On::Owner).find(|resource| self.guarantee(resource) == Guarantee::Nothing)
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Longest name accepted, in bytes: a name is part of file, chain and namespace names.
-pub const NAME_MAX_BYTES: usize = 63;
+pub(crate) const NAME_MAX_BYTES: usize = 63;
 
 /// An invalid name. The message states the rule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,7 +17,7 @@ pub struct BadName {
 
 impl BadName {
     /// The rule for names, for error messages.
-    pub const RULE: &str = "use 1 to 63 characters from a-z A-Z 0-9 . _ - and begin with a letter or digit";
+    pub(crate) const RULE: &str = "use 1 to 63 characters from a-z A-Z 0-9 . _ - and begin with a letter or digit";
 }
 
 fn check(given: &str) -> Result<(), BadName> {

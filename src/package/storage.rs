@@ -2,7 +2,7 @@
 
 /// Whether `device` is `lun` or one of its partitions, judging by name: `X`, `X-part1`, `/dev/sda1`, `/dev/nvme0n1p1`.
 /// Conflict detection depends on this, so members of different releases must get the same result.
-pub fn lies_on(device: &str, lun: &str) -> bool {
+pub(crate) fn lies_on(device: &str, lun: &str) -> bool {
     let Some(rest) = device.strip_prefix(lun) else { return false };
     if rest.is_empty() {
         return true;

@@ -45,7 +45,7 @@ fn render(package: &Package, is_marked: impl Fn(usize, &str) -> bool) -> String 
 /// Validates a definition that did not come from a file, and returns its problems.
 pub fn check(package: &Package) -> Vec<String> {
     match parse_definition(&to_toml(package)) {
-        Ok(read) if read == package.clone().as_written() => Vec::new(),
+        Ok(read) if read == package.clone().into_written() => Vec::new(),
         Ok(_) => vec![
             "the definition changes when it is written as TOML and parsed again; submit it as a package file instead"
                 .to_owned(),
@@ -81,7 +81,7 @@ fn is_masked_change(was: &Resource, is: &Resource, key: &str) -> bool {
 }
 
 /// A unified diff of two definitions. Values that may be secret are masked.
-pub fn diff(old: &Package, new: &Package) -> String {
+pub(crate) fn diff(old: &Package, new: &Package) -> String {
     let is_marked = |at: usize, key: &str| {
         let is = &new.resources[at];
         old.resources.iter().any(|was| was.name == is.name && is_masked_change(was, is, key))
@@ -95,7 +95,7 @@ pub fn diff(old: &Package, new: &Package) -> String {
 }
 
 /// Why an update would stop running resources, a sentence each; empty if it would at most start new ones.
-pub fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
+pub(crate) fn restart_needed(old: &Package, new: &Package) -> Vec<String> {
     stopped(old, new).into_iter().map(|(name, why)| format!("resource '{name}' {why}")).collect()
 }
 

@@ -37,7 +37,7 @@ enum TransferState {
 }
 
 /// Assembles an incoming snapshot from its chunks.
-pub struct Arrivals {
+pub(crate) struct Arrivals {
     files: SnapshotFiles,
     disk_time: DiskTime,
     state: Arc<Mutex<TransferState>>,

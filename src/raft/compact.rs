@@ -34,13 +34,13 @@ pub const SNAPSHOT_PERIOD_DEFAULT: u32 = 4000;
 /// A snapshot is worth writing once the log since the last one reaches that snapshot's size divided by this.
 const SNAPSHOT_TO_LOG_RATIO: u64 = 2;
 /// Memory used by entries since the last snapshot that forces a new one, regardless of entry count and snapshot size.
-pub const UNCOVERED_MAX_BYTES: u64 = 64 << 20;
+pub(crate) const UNCOVERED_MAX_BYTES: u64 = 64 << 20;
 /// Entries kept although a snapshot covers them, for members that are a little behind.
 pub const KEPT_ENTRIES: u64 = 1000;
 /// Memory limit for the entries retained under [`KEPT_ENTRIES`].
 pub const KEPT_MAX_BYTES: u64 = 8 << 20;
 /// Memory limit of the whole log. Above it, no entries are retained for lagging members.
-pub const LOG_MAX_BYTES: u64 = 128 << 20;
+pub(crate) const LOG_MAX_BYTES: u64 = 128 << 20;
 /// Minimum number of entries per purge while some are retained for a member.
 const DROPPED_MIN: u64 = 1000;
 /// No entries are retained for a member that has been unresponsive for this long.
@@ -104,7 +104,7 @@ impl Sendings {
 
 impl Sent {
     /// Marks the transfer as complete. It stays registered until the member's progress reflects it.
-    pub fn arrived(self) {
+    pub(crate) fn arrived(self) {
         if let Some(sending) = self.transfers.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&self.to) {
             sending.arrived = true;
         }

@@ -304,7 +304,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     }
 
     /// Ends all watches, and waits up to `within` for the watchers to disconnect.
-    pub async fn end_watches(&self, within: Duration) {
+    pub(crate) async fn end_watches(&self, within: Duration) {
         let deadline = Rt::Instant::now() + within;
         self.inner.shared.watched.close();
         while self.inner.shared.watched.is_watched() && Rt::Instant::now() < deadline {

@@ -19,7 +19,7 @@ use crate::engine::lease::{Fact, Knowledge, Learn};
 use crate::engine::model::changed::Changed;
 
 /// Maximum number of steps queued per subscriber. Beyond it, a full update replaces them.
-pub const FEED_MAX: usize = 1024;
+pub(crate) const FEED_MAX: usize = 1024;
 
 enum Waiting {
     Steps(VecDeque<(LogIndex, Vec<Fact>)>),

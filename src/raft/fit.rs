@@ -12,7 +12,7 @@ use super::store::log::LogStore;
 use crate::engine::LogIndex;
 
 /// A disk that is unresponsive for this long is treated like a failed one.
-pub const STALL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Why the agent must not report as alive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

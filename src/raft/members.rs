@@ -20,7 +20,7 @@ use crate::engine::{Command, Level, Reply};
 use crate::engine::{LogIndex, NodeId};
 
 /// A learner this close to the leader's log may become a voter: commits do not have to wait for it to catch up.
-pub const PROMOTE_LAG: u64 = 64;
+pub(crate) const PROMOTE_LAG: u64 = 64;
 
 /// A failed change of membership or leadership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -147,7 +147,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     ///
     /// # Errors
     /// When this node is not the leader, or the joint configuration is not committed yet.
-    pub async fn finish_change(&self) -> Result<LogIndex, MembersError> {
+    pub(crate) async fn finish_change(&self) -> Result<LogIndex, MembersError> {
         self.leading()?;
         self.change_voters(VoterChange::Finish).await
     }

@@ -90,7 +90,7 @@ pub enum Payload {
 
 impl Payload {
     /// Whether this is a key/value transaction, which affects no keeper, package or member.
-    pub fn is_about_keys(&self) -> bool {
+    pub(crate) fn is_about_keys(&self) -> bool {
         matches!(self, Payload::Command(entry) if matches!(entry.command, Command::Kv(_)))
     }
 }

@@ -21,7 +21,7 @@ use crate::engine::State;
 
 /// The position of a node's log. A later change shows that a leader has been in contact since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogEnd {
+pub(crate) struct LogEnd {
     last: Option<LogMark>,
     applied: Option<LogMark>,
     /// The highest term that this node has seen.
@@ -31,7 +31,7 @@ pub struct LogEnd {
 impl LogEnd {
     /// Whether nothing was written or applied between the two positions. The term is ignored, because this node's own
     /// election attempts raise it.
-    pub fn is_where(&self, other: &LogEnd) -> bool {
+    pub(crate) fn is_where(&self, other: &LogEnd) -> bool {
         (self.last, self.applied) == (other.last, other.applied)
     }
 }
@@ -41,7 +41,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
     ///
     /// # Errors
     /// When the store has failed.
-    pub fn log_end(&self) -> io::Result<LogEnd> {
+    pub(crate) fn log_end(&self) -> io::Result<LogEnd> {
         let log = &self.inner.log;
         let last = log.last();
         let term = log.vote()?.map_or(0, |vote| vote.term);
@@ -75,7 +75,7 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
 ///
 /// # Errors
 /// As for [`super::create_store`].
-pub fn create_standalone(
+pub(crate) fn create_standalone(
     dir: &Path,
     identity: Identity,
     state: Arc<State>,

@@ -119,7 +119,7 @@ impl RaftStatus {
 
     /// Whether this node is the leader and a majority has responded within `ago`. After an election timeout without
     /// such a response, another leader may have been elected.
-    pub fn leads_within(&self, ago: Duration) -> bool {
+    pub(crate) fn leads_within(&self, ago: Duration) -> bool {
         self.majority_heard.is_some_and(|heard| heard.duration() <= ago)
     }
 }

@@ -12,7 +12,7 @@ use crate::engine::kv::{Item, Key, Range};
 use crate::engine::{LogIndex, State};
 
 /// Maximum number of changes kept.
-pub const CHANGES_MAX: usize = 16_384;
+pub(crate) const CHANGES_MAX: usize = 16_384;
 /// Maximum total size of the kept keys and values.
 pub const CHANGES_MAX_BYTES: usize = 8 << 20;
 /// Changes per batch. A batch is extended to the end of its last entry.
@@ -105,7 +105,7 @@ impl Watched {
     }
 
     /// Whether any watch is open.
-    pub fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         recent.wakeups.iter().any(|wakeup| wakeup.strong_count() > 0)
     }

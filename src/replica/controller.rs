@@ -49,7 +49,7 @@ fn start(socket: &Path, settings: &str) -> Result<()> {
     failure.remove();
     let listener = bind(socket)?;
     let shared = Rc::new(Shared::new(failure));
-    match serde_json::from_str(&settings)? {
+    match serde_json::from_str(settings)? {
         Settings::Postgresql { database, credentials } => {
             serve(Postgresql::new(database, &credentials, shared.clone())?, listener, &shared)
         }

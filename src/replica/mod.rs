@@ -27,7 +27,7 @@ mod redis;
 mod server;
 mod tool;
 
-pub use self::{
+pub(crate) use self::{
     anchor::run as anchor_main, controller::run as controller_main, inspector::run as inspector_main,
     postgresql::adopter_main,
 };

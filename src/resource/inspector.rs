@@ -112,7 +112,7 @@ impl Instances {
     }
 
     /// The lock that keeps a package's cleanups from overlapping each other or a new start.
-    pub fn cleanup_lock(&self, package: &PackageName) -> Arc<futures::lock::Mutex<()>> {
+    pub(crate) fn cleanup_lock(&self, package: &PackageName) -> Arc<futures::lock::Mutex<()>> {
         let mut locks = self.cleanups.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         locks.entry(package.clone()).or_default().clone()

@@ -20,7 +20,7 @@ const EXIT_NOTICED_WITHIN: Duration = Duration::from_millis(250);
 /// Limit on the distinct requests to systemd that are kept for one instance.
 const LAUNCHES_MAX: usize = 32;
 /// Set for health checks, whose processes are not part of the service.
-pub const CHECK_VARIABLE: &str = "PKG_CHECK";
+pub(crate) const CHECK_VARIABLE: &str = "PKG_CHECK";
 /// Set for stop commands, for the same reason.
 pub(crate) const STOP_VARIABLE: &str = "PKG_STOP";
 /// These keep init scripts, `pg_ctlcluster` and `apachectl` from handing the service to systemd.
@@ -127,7 +127,7 @@ impl Instance {
     }
 
     /// Whether an escape found now fails the start.
-    pub fn is_on_probation(&self, now_us: u64) -> bool {
+    pub(crate) fn is_on_probation(&self, now_us: u64) -> bool {
         self.must_be_contained && self.is_new(now_us)
     }
 
@@ -137,13 +137,13 @@ impl Instance {
     }
 
     /// Whether it is starting, or started less than `age` ago.
-    pub fn is_younger_than(&self, age: Duration, now_us: u64) -> bool {
+    pub(crate) fn is_younger_than(&self, age: Duration, now_us: u64) -> bool {
         self.began_us.is_some()
             && self.started_us.is_none_or(|at| Duration::from_micros(now_us.saturating_sub(at)) < age)
     }
 
     /// Records a request that one of its processes made to a daemon.
-    pub fn record_launch(&mut self, launch: Launch) {
+    pub(crate) fn record_launch(&mut self, launch: Launch) {
         if self.evidence.launches.len() < LAUNCHES_MAX || launch.client().is_some() {
             self.evidence.launches.insert(launch);
         }
@@ -183,7 +183,7 @@ impl Instance {
     }
 
     /// Records a successful health check. A service that is healthy without its processes has not crashed, but runs elsewhere.
-    pub fn passed_check(&mut self, began_us: u64) {
+    pub(crate) fn passed_check(&mut self, began_us: u64) {
         if self.evidence.empty_since_us.is_some_and(|since| since <= began_us) {
             self.evidence.has_processes = Some(false);
         }
@@ -264,7 +264,7 @@ impl Instance {
     }
 
     /// The likely cause of a failed start command. Some versions of systemd-run cannot reach systemd from a leash.
-    pub fn start_problem(&self) -> Option<String> {
+    pub(crate) fn start_problem(&self) -> Option<String> {
         let (problem, remedy) = daemon_problem("systemd-run");
         self.escape().or(self.used_systemd_run().then(|| format!("{problem}: {remedy}")))
     }
@@ -274,7 +274,7 @@ impl Instance {
     }
 
     /// All reasons why the guarantee of its kind does not hold, each with its remedy.
-    pub fn risks(&self) -> Vec<String> {
+    pub(crate) fn risks(&self) -> Vec<String> {
         let no_process = (self.evidence.has_processes == Some(false) && !self.awaits_check()).then(|| {
             format!(
                 "the resource has no process to kill when the lease expires, so its effects can outlast a failover. \
@@ -291,7 +291,7 @@ impl Instance {
     }
 
     /// Whether closing the leash is known or declared not to stop the service.
-    pub fn outlives_leash(&self) -> bool {
+    pub(crate) fn outlives_leash(&self) -> bool {
         self.needs_stop_command() || self.escape().is_some()
     }
 
@@ -303,13 +303,13 @@ impl Instance {
     }
 
     /// Whether an inspection has shown that closing the leash leaves nothing to clean up.
-    pub fn is_verified(&self) -> bool {
+    pub(crate) fn is_verified(&self) -> bool {
         self.evidence.has_processes.is_some() && self.evidence.launches.is_empty() && !self.outlives_leash()
     }
 }
 
 /// The unit that runs a resource's service: its own, or the one that systemd derives from an init script.
-pub fn service_unit(resource: &Resource) -> Option<String> {
+pub(crate) fn service_unit(resource: &Resource) -> Option<String> {
     let hold = resource.hold();
     let Hold::Verbs(verbs) = hold else { return hold.unit().map(str::to_owned) };
     let script = verbs.command(Verb::Start).into_iter().next()?;

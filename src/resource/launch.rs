@@ -64,7 +64,7 @@ impl Launch {
     }
 
     /// The client and subcommand, if a configured command is a [`Launch::Daemon`].
-    pub fn daemon_client(command: &[String]) -> Option<String> {
+    pub(crate) fn daemon_client(command: &[String]) -> Option<String> {
         Self::parse(file_name(command.first()?), command)?.client().map(str::to_owned)
     }
 
@@ -105,7 +105,7 @@ fn units(arguments: &[String], now: bool) -> Option<Launch> {
 }
 
 /// Whether a unit is a service, or starts services without waiting for a client.
-pub fn can_start_service(unit: &str) -> bool {
+pub(crate) fn can_start_service(unit: &str) -> bool {
     [".service", ".target", ".timer", ".path"].iter().any(|suffix| unit.ends_with(suffix))
 }
 
@@ -114,7 +114,7 @@ fn file_name(path: &str) -> &str {
 }
 
 /// The problem with a [`Launch::Daemon`], and its remedy.
-pub fn daemon_problem(client: &str) -> (String, String) {
+pub(crate) fn daemon_problem(client: &str) -> (String, String) {
     let is_container = ["docker", "nerdctl", "ctr"].iter().any(|engine| client.starts_with(engine));
     let instead = if is_container {
         "use kind = \"container\" (Podman), which needs no daemon"

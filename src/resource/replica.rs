@@ -67,13 +67,12 @@ pub enum Request {
     },
     /// From an anchor. Answered by an empty value once the copy accepts no writes and is no longer tied.
     Demote,
-    /// Answered immediately by `Details`. A controller of 0.3.0 closes the connection instead.
+    /// Answered immediately by `Details`.
     Describe(Box<Guidance>),
-    /// Reloads the service within this time. Answered by an [`Observation`] whose `problem` is the reload's error. A
-    /// controller of 0.3.0 closes the connection instead.
+    /// Reloads the service within this time. Answered by an [`Observation`] whose `problem` is the reload's error.
     Reload(Millis),
     /// Replaces the limits of [`Settings::Commands`] or [`Settings::Redis`]. A changed check is tried first, and applies only if it passes. Answered by an
-    /// [`Observation`] whose `problem` is its failure. A controller of 0.5.0 closes the connection instead.
+    /// [`Observation`] whose `problem` is its failure.
     Limit { timeout: Millis, check: Box<Check> },
 }
 

@@ -8,7 +8,7 @@ use crate::package::{FilesystemResource, LunResource, VolumeGroupResource};
 ///
 /// # Errors
 /// The device is missing, lacks reservation support or has another user, or a lease rule refused the operation.
-pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> Result<String, OperationError> {
+pub(crate) async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> Result<String, OperationError> {
     host.storage_up(target.place(), Storage::Lun(lun.clone())).await?;
     Ok(format!("{} reserved, token {}", lun.device, target.token))
 }
@@ -17,7 +17,7 @@ pub async fn reserve<H: Host>(host: &H, target: &Target, lun: &LunResource) -> R
 ///
 /// # Errors
 /// LVM cannot find the group or has no system ID on this node, or the group uses a device that is not reserved.
-pub async fn activate<H: Host>(
+pub(crate) async fn activate<H: Host>(
     host: &H,
     target: &Target,
     group: &VolumeGroupResource,

@@ -3,27 +3,21 @@
 use std::collections::BTreeSet;
 
 use crate::engine::{NodeId, State};
-use crate::keeper_protocol::{Configuration, LeaseView};
+use crate::keeper_protocol::Configuration;
 
-/// Returns `None` until the cluster exists. `lease` is the keeper's latest report.
-pub(super) fn configuration(state: &State, me: NodeId, lease: &LeaseView) -> Option<Configuration> {
+/// Returns `None` until the cluster exists.
+pub(super) fn configuration(state: &State, me: NodeId) -> Option<Configuration> {
     let cluster = state.cluster.as_ref()?;
     let peers = state.nodes.iter().map(|(id, node)| {
         let mut all = vec![node.address];
         all.extend(node.links.iter().copied());
         (*id, all)
     });
-    let mut keys = cluster.datagram_keys.clone();
-    if lease.keys_at.is_none() {
-        // A keeper that reports no keys is an older version that outlived its agent's upgrade. It seals with its
-        // highest key ID, so it gets a new key only once that key is in use. The rotation waits for such a keeper.
-        keys.retain(|id, _| Some(*id) != state.rotation.coming);
-    }
     Some(Configuration {
         cluster: cluster.id,
         node: me,
         profile: cluster.profile,
-        keys,
+        keys: cluster.datagram_keys.clone(),
         sealing_key: state.sealing_key(),
         keys_at: state.rotation.changed,
         peers: peers.collect(),
@@ -48,28 +42,26 @@ mod tests {
     use crate::agent::node::self_report::tests::{founded, say};
     use crate::engine::model::state::DatagramKey;
     use crate::engine::{Command, FOUNDER, LogIndex, Nonce};
+    use crate::keeper_protocol::LeaseView;
 
     const LIFE: Nonce = Nonce(5);
 
-    fn keys(state: &State, lease: &LeaseView) -> (Vec<u32>, Option<u32>) {
-        let told = configuration(state, FOUNDER, lease).unwrap();
+    fn keys(state: &State) -> (Vec<u32>, Option<u32>) {
+        let told = configuration(state, FOUNDER).unwrap();
         (told.keys.keys().copied().collect(), told.sealing_key)
     }
 
     #[test]
-    fn older_keeper_neither_receives_nor_confirms_a_pending_key() {
+    fn a_pending_key_is_sent_to_the_keeper_and_confirmed_once() {
         let mut state = founded();
         say(&mut state, Command::RotateKey);
         say(&mut state, Command::AddKey { id: 2, key: DatagramKey([2; 32]) });
         let says = |keys_at| LeaseView { keys_at, ..LeaseView::default() };
-        let older = says(None);
-        let newer = says(Some(LogIndex(0)));
-        assert_eq!(keys(&state, &older), (vec![1], Some(1)));
-        assert_eq!(keys(&state, &newer), (vec![1, 2], Some(1)));
-        assert_eq!(have_keys(&state, FOUNDER, LIFE, &older), None);
-        assert_eq!(have_keys(&state, FOUNDER, LIFE, &newer), None, "it has not got them yet");
+        let before = says(Some(LogIndex(0)));
+        assert_eq!(keys(&state), (vec![1, 2], Some(1)));
+        assert_eq!(have_keys(&state, FOUNDER, LIFE, &before), None, "it has not got them yet");
 
-        let at = configuration(&state, FOUNDER, &newer).unwrap().keys_at;
+        let at = configuration(&state, FOUNDER).unwrap().keys_at;
         let has = says(Some(at));
         let said = have_keys(&state, FOUNDER, LIFE, &has).unwrap();
         assert_eq!(said, Command::HaveKeys { node: FOUNDER, nonce: LIFE, at });
@@ -77,7 +69,7 @@ mod tests {
         assert_eq!(have_keys(&state, FOUNDER, LIFE, &has), None, "it is said once");
 
         say(&mut state, Command::UseKey { id: 2 });
-        assert_eq!(keys(&state, &older), (vec![1, 2], Some(2)), "the largest is the one that is used by now");
+        assert_eq!(keys(&state), (vec![1, 2], Some(2)));
     }
 
     #[test]
@@ -92,7 +84,7 @@ mod tests {
             let definition = crate::package::parse("p.toml", &text).unwrap();
             say(&mut state, Command::DefinePackage { definition, replaces: None });
         }
-        let told = configuration(&state, FOUNDER, &LeaseView::default()).unwrap();
+        let told = configuration(&state, FOUNDER).unwrap();
         assert_eq!(told.devices.into_iter().collect::<Vec<_>>(), ["br1", "eth0"]);
     }
 }

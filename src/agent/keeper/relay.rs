@@ -87,8 +87,10 @@ impl<P: Platform> KeeperConnection<P> {
     }
 
     pub(super) fn configure(&mut self) {
-        let Some(keeper) = &self.welcome else { return };
-        let Some(wanted) = self.cx.read(|state| configuration(state, self.cx.me, &keeper.lease)) else { return };
+        if self.welcome.is_none() {
+            return;
+        }
+        let Some(wanted) = self.cx.read(|state| configuration(state, self.cx.me)) else { return };
         // Below level 5, a node that has lost its `listen` network must also lose Raft, or it would keep its packages.
         if self.cx.read(|state| state.supports(Feature::RaftOverLinks)) {
             self.cx.peers.set_addresses(wanted.peers.clone());

@@ -85,7 +85,7 @@ impl<P: Platform> Agent<P> {
         }
     }
 
-    /// Returns false if there is no result to wait for: the controller is of 0.3.0, or the service is not ready, as
+    /// Returns false if there is no result to wait for: the controller has exited, or the service is not ready, as
     /// during a clone. Such a copy must not hold up the reload of its primary.
     async fn reload_copy(&self, target: &Target, pid: i32) -> Result<bool, String> {
         let observe = Request::Exchange { orders: None, known: None };

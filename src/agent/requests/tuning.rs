@@ -60,7 +60,7 @@ impl<P: Platform> Agent<P> {
     }
 
     /// Whether the agents of all other members respond.
-    pub async fn all_answer(&self) -> bool {
+    pub(crate) async fn all_answer(&self) -> bool {
         let asked =
             self.others().into_iter().map(|other| self.fencer.call_agent(other, &AgentRequest::Waits, ANSWER_WITHIN));
         join_all(asked.collect::<Vec<_>>()).await.iter().all(Result::is_ok)

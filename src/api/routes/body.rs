@@ -98,7 +98,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
 
 /// The query of a read that needs quorum, unless it asks for this node's copy.
 #[derive(Debug, Default, serde::Deserialize)]
-pub struct Freshness {
+pub(crate) struct Freshness {
     #[serde(default)]
     stale: bool,
 }

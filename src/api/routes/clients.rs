@@ -100,7 +100,7 @@ pub(super) fn current_cluster(state: &crate::engine::State) -> Result<Cluster, B
 }
 
 /// `PUT /v1/cluster/clients/NAME/role`: changes the permissions of all the user's certificates.
-pub async fn set_role<D: Backend>(
+pub(crate) async fn set_role<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,

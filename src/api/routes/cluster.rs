@@ -72,12 +72,12 @@ pub async fn keep<D: Backend>(
 }
 
 /// `POST /v1/cluster/rotate-key`: starts the stepwise rotation of the datagram key.
-pub async fn rotate_key<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
+pub(crate) async fn rotate_key<D: Backend>(State(backend): State<D>, by: By) -> Result<Json<Changed>, ApiError> {
     change(&backend, Command::RotateKey, by).await
 }
 
 /// `PUT /v1/cluster/profile`: changes the lease duration without interrupting packages.
-pub async fn set_profile<D: Backend>(
+pub(crate) async fn set_profile<D: Backend>(
     State(backend): State<D>,
     by: By,
     Body(request): Body<ProfileRequest>,
@@ -97,12 +97,12 @@ pub async fn tune<D: Backend>(
 }
 
 /// `POST /v1/notify/test`: tests delivery to this node's notification targets.
-pub async fn test_notifications<D: Backend>(State(backend): State<D>) -> Json<Vec<NotifyOutcome>> {
+pub(crate) async fn test_notifications<D: Backend>(State(backend): State<D>) -> Json<Vec<NotifyOutcome>> {
     Json(backend.test_notices().await)
 }
 
 /// `POST /v1/cluster/init` and `…/join` on a node that is in a cluster.
-pub async fn member_already() -> ApiError {
+pub(crate) async fn member_already() -> ApiError {
     let text = "this node is already in a cluster; nothing was changed. Show the cluster with `pkgctl cluster status`, or \
          take this node out with `pkgctl cluster remove NODE` (`pkgctl cluster leave` if it is the only voter or \
          quorum is lost)";
@@ -122,7 +122,7 @@ pub struct Leaving {
 
 /// The query of `POST /v1/node/leave`.
 #[derive(Debug, Deserialize)]
-pub struct LeaveQuery {
+pub(crate) struct LeaveQuery {
     /// Whether the node is shutting down. Packages that no other node can take are then stopped gracefully.
     #[serde(default)]
     ends: bool,

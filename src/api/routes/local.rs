@@ -102,7 +102,10 @@ async fn leave<L: LocalBackend>(
 }
 
 /// `POST /v1/raft/unlisted-off`: an operator confirms that no unknown member of the old cluster is running.
-pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
+pub(crate) async fn confirm_unlisted<D: Backend>(
+    State(backend): State<D>,
+    Root(by): Root,
+) -> Result<Json<Changed>, ApiError> {
     let changed = change(&backend, Command::ConfirmUnlisted, By(by.clone())).await?;
     tracing::warn!(
         "{by} confirmed that no node that joined the old cluster without this cluster's knowledge is running"
@@ -111,7 +114,10 @@ pub async fn confirm_unlisted<D: Backend>(State(backend): State<D>, Root(by): Ro
 }
 
 /// `POST /v1/raft/whole`: an operator confirms that the old cluster will never return.
-pub async fn end_standalone<D: Backend>(State(backend): State<D>, Root(by): Root) -> Result<Json<Changed>, ApiError> {
+pub(crate) async fn end_standalone<D: Backend>(
+    State(backend): State<D>,
+    Root(by): Root,
+) -> Result<Json<Changed>, ApiError> {
     confirm_off::check_former_members(&backend).await?;
     let from = backend.read(|state| state.standalone.as_ref().map(|standalone| standalone.from));
     let changed = change(&backend, Command::EndStandalone, By(by.clone())).await?;

@@ -32,7 +32,7 @@ const REMOTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest a request may wait, in milliseconds.
 const WAIT_MAX_MS: u64 = 30_000;
 /// Header with the offset at which to continue reading.
-pub const NEXT_OFFSET: &str = "x-next-offset";
+pub(crate) const NEXT_OFFSET: &str = "x-next-offset";
 /// Header with the cursor at which to continue reading the journal.
 pub(crate) const NEXT_CURSOR: &str = "x-next-cursor";
 const CURSOR_MAX_BYTES: usize = 256;
@@ -139,7 +139,7 @@ fn remote_node<D: Backend>(backend: &D, given: &str) -> Result<Option<NodeId>, A
 ///
 /// # Errors
 /// The file cannot be read. A missing file counts as an empty log.
-pub async fn read_log(path: &FilePath, window: LogWindow) -> std::io::Result<LogPart> {
+pub(crate) async fn read_log(path: &FilePath, window: LogWindow) -> std::io::Result<LogPart> {
     // The task keeps its permit when a client gives up, so a hung disk cannot fill the blocking pool.
     static READERS: Semaphore = Semaphore::const_new(8);
     let permit = READERS.acquire().await;

@@ -46,7 +46,7 @@ async fn begin<D: Backend>(backend: D, scope: Scope, by: By, request: &TermReque
 }
 
 /// `POST /v1/maintenance`: covers all packages.
-pub async fn begin_all<D: Backend>(
+pub(crate) async fn begin_all<D: Backend>(
     State(backend): State<D>,
     by: By,
     Body(request): Body<TermRequest>,
@@ -70,7 +70,7 @@ pub(super) async fn keep_running<D: Backend>(State(backend): State<D>) -> Json<K
 }
 
 /// `POST /v1/packages/P/maintenance`.
-pub async fn begin_package<D: Backend>(
+pub(crate) async fn begin_package<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,
@@ -80,7 +80,7 @@ pub async fn begin_package<D: Backend>(
 }
 
 /// `POST /v1/nodes/N/maintenance`: covers the node's packages. The node is assigned no new ones.
-pub async fn begin_node<D: Backend>(
+pub(crate) async fn begin_node<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,

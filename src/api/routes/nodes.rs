@@ -19,7 +19,7 @@ pub(super) const TERM_MAX_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The duration of a drain or maintenance.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct TermRequest {
+pub(crate) struct TermRequest {
     /// In milliseconds. If omitted, maintenance has its default duration and a drain lasts until it is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
@@ -97,7 +97,7 @@ pub async fn undrain<D: Backend>(
 }
 
 /// `PUT /v1/nodes/N/capacities`: sets the capacities available for the `needs` of packages. `null` removes a limit.
-pub async fn set_capacities<D: Backend>(
+pub(crate) async fn set_capacities<D: Backend>(
     State(backend): State<D>,
     PathName(given): PathName,
     by: By,

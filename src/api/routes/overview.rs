@@ -46,7 +46,7 @@ const FOLLOWER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Cache of the latest overview, shared by all clients.
 #[derive(Default)]
-pub struct OverviewCache {
+pub(crate) struct OverviewCache {
     cached: Mutex<Option<CachedOverview>>,
 }
 
@@ -193,9 +193,9 @@ fn summary<'a>(
         in_maintenance: state.maintenance.of(&summary.name).is_some(),
         standbys: usable,
         unready,
-        after: constraints.after.iter().cloned().collect(),
-        with: constraints.with.iter().cloned().collect(),
-        apart_from: constraints.apart_from.iter().cloned().collect(),
+        after: constraints.after.clone(),
+        with: constraints.with.clone(),
+        apart_from: constraints.apart_from.clone(),
         ..summary
     })
 }
@@ -215,14 +215,14 @@ fn has_leader_contact<D: Backend>(backend: &D, raft: &RaftStatus) -> bool {
 
 /// `GET /v1/overview?within_ms=MS`.
 #[derive(Deserialize)]
-pub struct OverviewQuery {
+pub(crate) struct OverviewQuery {
     /// How long to wait for an overview whose ETag differs from `If-None-Match`.
     #[serde(default)]
     within_ms: u64,
 }
 
 /// Returns the overview once it differs from the client's, or 304 on timeout.
-pub async fn overview_route<D: Backend>(
+pub(crate) async fn overview_route<D: Backend>(
     State(backend): State<D>,
     Extension(cache): Extension<Arc<OverviewCache>>,
     QueryParams(wait): QueryParams<OverviewQuery>,

@@ -37,7 +37,7 @@ pub(super) async fn change<D: Backend>(backend: &D, command: Command, by: By) ->
 
 /// The query of `PUT /v1/packages/P`.
 #[derive(Deserialize)]
-pub struct DefineOptions {
+pub(crate) struct DefineOptions {
     #[serde(default)]
     force: bool,
     /// For a package file, which cannot carry `replaces` in the body.
@@ -230,7 +230,7 @@ pub(super) async fn stop<D: Backend>(
 
 /// [`Stopped`] with the reply, which shows whether the package was already stopped.
 #[derive(serde::Serialize)]
-pub struct StopResponse {
+pub(crate) struct StopResponse {
     #[serde(flatten)]
     stopped: Stopped,
     reply: crate::engine::Reply,

@@ -47,7 +47,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Routes for the web UI's files, which can be merged into a router with any state type.
-pub fn page_routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
+pub(crate) fn page_routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     let serve = |routes: Router<S>, (path, kind, text): &(&'static str, &'static str, &'static str)| {
         let kind = *kind;
         let text = *text;

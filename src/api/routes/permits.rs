@@ -73,7 +73,7 @@ pub async fn permit<D: Backend>(State(backend): State<D>, request: Request, next
 pub(super) struct WholeValues;
 
 /// Removes quoted program output from a response.
-pub async fn without_output(answer: Response) -> Response {
+pub(crate) async fn without_output(answer: Response) -> Response {
     let (mut parts, body) = answer.into_parts();
     if parts.extensions.get::<WholeValues>().is_some() {
         return Response::from_parts(parts, Body::from_stream(body.into_data_stream().map_ok(hide_output)));
@@ -94,12 +94,12 @@ fn hide_output(json: Bytes) -> Bytes {
 }
 
 /// Whether the caller is an admin. False for a request that did not pass through the authorization middleware.
-pub fn is_admin(granted: Option<&Extension<Grant>>) -> bool {
+pub(crate) fn is_admin(granted: Option<&Extension<Grant>>) -> bool {
     granted.is_some_and(|Extension(grant)| grant.role == Role::Admin)
 }
 
 /// `GET /v1/whoami`.
-pub async fn whoami<D: Backend>(State(backend): State<D>, By(who): By, request: Request) -> Json<Asker> {
+pub(crate) async fn whoami<D: Backend>(State(backend): State<D>, By(who): By, request: Request) -> Json<Asker> {
     Json(Asker { who, grant: grant(&backend, request.extensions().get::<Caller>()), now: backend.wall() })
 }
 

@@ -20,7 +20,7 @@ use crate::engine::NodeId;
 use crate::engine::model::state::State as ClusterState;
 
 /// The routes of `http_listen`.
-pub fn plain_routes<D: Backend>(backend: D) -> Router {
+pub(crate) fn plain_routes<D: Backend>(backend: D) -> Router {
     let raft_stores = kv::raft_stores().layer(middleware::from_fn_with_state(backend.clone(), to_leader::<D>));
     finish(read_only().merge(kv::routes()).merge(raft_stores), backend)
 }

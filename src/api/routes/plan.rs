@@ -28,7 +28,7 @@ use crate::package::{NodeName, PackageName};
 
 /// `GET /v1/plan?lose=N`, `?run=P`, `?stop=P`, `?halt=P`, `?move=P`, the last four with `&node=N` where it matters.
 #[derive(Debug, Default, Deserialize)]
-pub struct PlanQuery {
+pub(crate) struct PlanQuery {
     lose: Option<String>,
     run: Option<String>,
     stop: Option<String>,

@@ -39,7 +39,7 @@ pub async fn stand<D: Backend>(State(backend): State<D>) -> Result<Json<Leading>
 }
 
 /// Runs a request and checks its result. The leader's response cannot be relied on: it calls a transfer that ended in an election a
-/// refusal or, up to release 0.4.0, a success.
+/// refusal.
 async fn transfer<D: Backend>(
     backend: &D,
     wanted: Option<NodeId>,

@@ -27,7 +27,7 @@ const CHOICES_MAX: usize = 8;
 
 /// `?force=true` skips the preflight.
 #[derive(Debug, Deserialize)]
-pub struct ForceQuery {
+pub(crate) struct ForceQuery {
     #[serde(default)]
     pub(super) force: bool,
 }

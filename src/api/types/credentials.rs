@@ -69,7 +69,7 @@ pub(crate) struct Renewals {
 
 /// `PUT /v1/cluster/clients/NAME/role`, and the permissions in a request for a certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GrantRequest {
+pub(crate) struct GrantRequest {
     pub role: Role,
     /// Empty means all. If omitted, a user whose role does not change keeps the packages.
     #[serde(default, skip_serializing_if = "Option::is_none")]

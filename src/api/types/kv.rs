@@ -16,7 +16,7 @@ use crate::engine::kv::{Outcome, TXN_MAX_BYTES, Test, Txn, Unmet, Value};
 use crate::engine::{ClusterId, LogIndex};
 
 /// Maximum size of a transaction in JSON. Encoding expands a value at most sixfold.
-pub const TXN_TEXT_MAX_BYTES: usize = 8 * TXN_MAX_BYTES;
+pub(crate) const TXN_TEXT_MAX_BYTES: usize = 8 * TXN_MAX_BYTES;
 
 /// A value within a JSON object: a field `value` or `base64`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -49,7 +49,7 @@ impl<'de> Deserialize<'de> for Shown {
 
 /// A value in the JSON of the raftdb-compatible `/key` routes: a string, or `{"base64":…}` if it is not UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SeedValue(pub Value);
+pub(crate) struct SeedValue(pub Value);
 
 impl Serialize for SeedValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -119,7 +119,7 @@ impl KvItem {
 
 /// `GET /v1/kv/KEY?json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KvOne {
+pub(crate) struct KvOne {
     /// The last log index that this response reflects.
     pub applied: LogIndex,
     #[serde(flatten)]
@@ -145,7 +145,7 @@ pub struct KvList {
 
 /// The first line of `GET /v1/save/DIR/`; a [`KvItem`] for each key follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KvSaved {
+pub(crate) struct KvSaved {
     pub cluster: ClusterId,
     /// The log index at which all keys were read.
     pub revision: LogIndex,
@@ -164,7 +164,7 @@ pub struct KvPut {
 
 /// `DELETE /v1/kv/KEY` and `/v1/kv/DIR/`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KvDeleted {
+pub(crate) struct KvDeleted {
     /// The log index of the deletion.
     pub revision: LogIndex,
     /// The number of keys deleted.
@@ -224,7 +224,7 @@ impl From<Outcome> for KvOutcome {
 
 /// The payload of a watch's `delete` event. A `put` event carries a [`KvItem`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KvGone {
+pub(crate) struct KvGone {
     pub key: Key,
     /// The log index of the deletion.
     pub revision: LogIndex,
@@ -344,7 +344,7 @@ impl KvInterval {
 
 /// The key or directory that a path in a URL or transaction refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Meant {
+pub(crate) enum Meant {
     /// One key.
     Key(Key),
     /// All keys below a directory or the root.

@@ -11,7 +11,7 @@ use crate::package::{NodeName, Resource, ResourceName};
 /// The body of `POST /v1/packages/P/restart`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RestartRequest {
+pub(crate) struct RestartRequest {
     /// Restart even if the package could not start again.
     #[serde(default)]
     pub force: bool,

@@ -153,7 +153,7 @@ pub async fn there(places: &Places, given: &str) -> There {
 }
 
 /// Like [`there`], but any result other than a token is an error.
-pub async fn token_from(places: &Places, given: &str) -> Result<JoinToken, Failed> {
+pub(crate) async fn token_from(places: &Places, given: &str) -> Result<JoinToken, Failed> {
     match there(places, given).await {
         There::Token(token) => Ok(token),
         There::NoCluster(failed) | There::Unclear(failed) => Err(failed),

@@ -102,7 +102,7 @@ async fn wait_until_up(client: &Client, id: ClusterId, is_up: impl Fn(&ClusterSt
 }
 
 /// Polls the agent's status until `wanted` returns a value.
-pub async fn wait_for_status<T>(client: &Client, wanted: impl Fn(Status) -> Option<T>) -> T {
+pub(crate) async fn wait_for_status<T>(client: &Client, wanted: impl Fn(Status) -> Option<T>) -> T {
     loop {
         // Errors are expected while the agent restarts.
         if let Ok(Some(status)) = client.get_if_any(Route::Status).await
@@ -168,7 +168,7 @@ pub fn typed(out: &Out, given: &Typed, of: &str, name: &str, ask: &str) -> Resul
 
 /// In standalone mode, explains what `fence confirm` asserts and prompts for confirmation, because it lets packages
 /// start here. Does nothing unless this confirmation is outstanding.
-pub async fn confirm_old_cluster_off(
+pub(crate) async fn confirm_old_cluster_off(
     client: &Client,
     out: &Out,
     node: Option<&NodeName>,
@@ -219,7 +219,7 @@ fn claims(standalone: &Standalone, node: Option<&NodeName>) -> Option<[String; 2
 }
 
 /// Describes the effect of a `fence confirm` on waiting packages.
-pub async fn confirmation_effect(client: &Client) -> String {
+pub(crate) async fn confirmation_effect(client: &Client) -> String {
     match client.after_change().get::<Status>(Route::Status).await {
         Ok(status) => effect_text(status.cluster.and_then(|cluster| cluster.standalone).as_ref()),
         Err(_) => "`pkgctl status` shows what packages wait for".to_owned(),
@@ -239,7 +239,7 @@ const STANDALONE_HINT: &str = "if quorum cannot be restored in time, first run `
      this command there (docs/guides/standalone.md)";
 
 /// Adds [`STANDALONE_HINT`] to a failure that was caused by a missing leader.
-pub fn with_standalone_hint(failed: Failed) -> Failed {
+pub(crate) fn with_standalone_hint(failed: Failed) -> Failed {
     if failed.is_any_of(&[UNAVAILABLE]) { failed.and(STANDALONE_HINT) } else { failed }
 }
 

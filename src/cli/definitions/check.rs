@@ -109,7 +109,7 @@ async fn request_checks(
 
 /// The result of checking a definition on its nodes before storing it.
 #[derive(Default)]
-pub struct CheckOutcome {
+pub(crate) struct CheckOutcome {
     /// Nodes with warnings, or with missing requirements that can still be installed.
     pub lacking: Vec<Examined>,
     /// Set if the definition is invalid regardless of what is installed.
@@ -129,7 +129,7 @@ impl CheckOutcome {
     }
 
     /// Replaces the cluster's refusal with an error that gives the position in the file, if there is one.
-    pub fn locate_refusal(self, refusal: Failed) -> Failed {
+    pub(crate) fn locate_refusal(self, refusal: Failed) -> Failed {
         match self.non_member_error {
             Some(located) if refusal.is_any_of(&[INVALID]) => located,
             Some(_) | None => refusal,
@@ -142,7 +142,7 @@ const INVALID: &str = "invalid";
 
 /// Checks a definition on its nodes before it is stored, and prints the missing requirements. Timeouts that the file
 /// omits are set to the values that its resource agents and scripts recommend.
-pub async fn check_on_nodes(
+pub(crate) async fn check_on_nodes(
     client: &Client,
     out: &Out,
     shown: &str,
@@ -194,7 +194,7 @@ const NODE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Formats a file's errors together with the nodes' findings for its valid part, so that the user can fix them all in
 /// one pass.
-pub async fn with_node_findings(
+pub(crate) async fn with_node_findings(
     client: &Client,
     name: &PackageName,
     (shown, text): (&str, &str),

@@ -16,17 +16,12 @@ use crate::bounded::{self, Limit};
 use crate::cli::client::Client;
 use crate::cli::everyday::rollout;
 use crate::cli::exit::Failed;
-use crate::cli::follow::follow;
 use crate::cli::forced::ForcedStops;
 use crate::cli::print::{Out, when};
 use crate::config::FILE_LIMIT;
 use crate::engine::model::state::Desired;
-use crate::engine::reporting::outcome::Outcome;
-use crate::engine::reporting::outcome::rollout::RolloutStatus;
-use crate::engine::reporting::outcome::start::running;
-use crate::engine::reporting::view::{PackageView, StateWord};
 use crate::package::kind::database_replacement;
-use crate::package::text::{changes_resources, interruption};
+use crate::package::text::interruption;
 use crate::package::{Package, PackageName, diff, parse, pasted, restart_needed};
 
 /// A request to store a definition, from `init`, `edit` or `apply`.
@@ -66,7 +61,7 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
     let name = &definition.name.clone();
     let mut stored: Option<PackageDetail> = client.get_if_any(Route::Package.of(name)).await?;
     if let Some(stored) = &mut stored {
-        stored.definition = stored.definition.clone().as_written();
+        stored.definition = stored.definition.clone().into_written();
     }
     let mut checked = match &stored {
         Some(stored) if stored.definition == definition => CheckOutcome::default(),
@@ -88,7 +83,7 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
     }
     out.say(&diff(&stored.definition, &definition));
     let before = rollout::status(client, name).await?;
-    let restarts = check_update(verb, &stored, &definition, &before)?;
+    check_update(verb, &stored, &definition)?;
     let lacking = checked.allowed()?;
     let changed = define(client, &definition, Some(&stored), verb.force)
         .await
@@ -97,13 +92,11 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
     let mut forced = ForcedStops::default();
     let after = rollout::status(&client.after_change(), name).await?;
     let is_rolled_out = after.began == Some(index);
-    let is_pending = if after.supported { is_rolled_out && after.step.is_some() } else { restarts };
+    let is_pending = is_rolled_out && after.step.is_some();
     let maintenance = if is_pending { after.maintenance } else { None };
     let waits = !verb.no_wait && maintenance.is_none() && stored.view.owner.is_some();
     if waits && is_rolled_out {
         rollout::wait(client, out, ("update", name, index), &mut forced).await?;
-    } else if waits && !after.supported && restarts {
-        follow(client, out, name, |view| runs_again(view, &stored.view)).await?;
     }
     if waits {
         crate::cli::administration::replica::until_reloaded(
@@ -178,13 +171,6 @@ impl Defined {
     }
 }
 
-/// Whether the package runs with its new definition. Until the owner applies the update, the status still describes the
-/// old run.
-fn runs_again(view: &PackageView, before: &PackageView) -> Outcome {
-    let is_old = (view.state, view.since, view.token) == (StateWord::Running, before.since, before.token);
-    if is_old { Outcome::InProgress } else { running(view) }
-}
-
 /// Warnings about invisible or look-alike characters, typically pasted from a web page, in values that are passed to
 /// programs.
 pub(super) fn paste_warnings(definition: &Package) -> Vec<String> {
@@ -221,13 +207,8 @@ async fn define(
     client.call(Route::DefinePackage.of(&definition.name).query(query), &request).await
 }
 
-/// Checks that the flags permit the update, and returns whether it restarts running resources.
-fn check_update(
-    verb: &Init,
-    stored: &PackageDetail,
-    definition: &Package,
-    rollout: &RolloutStatus,
-) -> Result<bool, Failed> {
+/// Checks that the flags permit the update.
+fn check_update(verb: &Init, stored: &PackageDetail, definition: &Package) -> Result<(), Failed> {
     let name = &definition.name;
     if !verb.update {
         return Err(Failed::rejected(format!(
@@ -235,26 +216,21 @@ fn check_update(
              --update to replace it"
         )));
     }
-    let mut restarts = restart_needed(&stored.definition, definition);
-    if restarts.is_empty() && !rollout.supported && changes_resources(&stored.definition, definition) {
-        restarts.push("a resource is added, and not all members have been upgraded".to_owned());
-    }
+    let restarts = restart_needed(&stored.definition, definition);
     let will_restart = stored.view.owner.is_some() && !restarts.is_empty();
     if will_restart && !verb.restart {
         // The cluster would refuse this even with --restart.
         if let Some(why) = database_replacement(&stored.definition, definition) {
             return Err(Failed::usage(format!("{why}; nothing was changed")));
         }
-        // Without rollouts, the owner restarts the whole package.
-        let effect =
-            if rollout.supported { interruption(&stored.definition, definition) } else { "restart it".to_owned() };
+        let effect = interruption(&stored.definition, definition);
         return Err(Failed::rejected(format!(
             "package '{name}' is running, and this update would {effect}: {}; nothing was changed; add --restart \
              to allow it",
             restarts.join("; ")
         )));
     }
-    Ok(will_restart)
+    Ok(())
 }
 
 /// A package file's text and parsed definition.

@@ -35,7 +35,7 @@ pub(in crate::cli) async fn restore(client: &Client, out: &Out, verb: &Init, num
     if found.masked {
         return Err(Failed::rejected("only an admin can restore a definition; nothing was changed".to_owned()));
     }
-    let definition = found.definition.as_written();
+    let definition = found.definition.into_written();
     let loaded = Loaded { shown: format!("revision {number}"), text: to_toml(&definition), definition, is_new: true };
     store(client, out, verb, loaded).await
 }

@@ -104,7 +104,7 @@ fn packages(out: &Out, views: &[PackageView], stale: bool) {
 }
 
 /// The message for a node that is in no cluster.
-pub fn outside(status: &Status) -> String {
+pub(crate) fn outside(status: &Status) -> String {
     let never = || {
         "this node is not in a cluster yet; create one with `pkgctl cluster init`, or join one with `pkgctl cluster \
          join TOKEN`"

@@ -25,7 +25,7 @@ pub struct Completions {
 }
 
 /// `pkgctl completions SHELL`.
-pub fn completions(verb: &Completions) -> Result<(), Failed> {
+pub(crate) fn completions(verb: &Completions) -> Result<(), Failed> {
     match io::stdout().write_all(&completion_script(verb.shell)) {
         // The reader, such as `head`, has all that it wants.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

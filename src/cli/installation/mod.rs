@@ -2,7 +2,7 @@
 
 pub mod agent;
 mod completion;
-pub mod first_boot;
+pub(crate) mod first_boot;
 pub mod manual;
 pub mod serve;
 pub mod setup;

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 /// Returns once the other ends of both `input` and `output` are closed. Never returns for a terminal, whose hangup
 /// sends a signal.
-pub async fn abandoned(input: BorrowedFd<'_>, output: BorrowedFd<'_>) {
+pub(crate) async fn abandoned(input: BorrowedFd<'_>, output: BorrowedFd<'_>) {
     let is_terminal = input.is_terminal() || output.is_terminal();
     let ends = (input.try_clone_to_owned(), output.try_clone_to_owned());
     let (false, (Ok(input), Ok(output))) = (is_terminal, ends) else { return pending().await };

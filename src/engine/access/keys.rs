@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Whether the keeper process with nonce `life` has confirmed the current keys.
-    pub fn has_keys(&self, node: NodeId, life: Nonce) -> bool {
+    pub(crate) fn has_keys(&self, node: NodeId, life: Nonce) -> bool {
         self.rotation.confirmed.get(&node) == Some(&life)
     }
 

@@ -11,9 +11,9 @@ use crate::engine::WallMillis;
 use crate::package::PackageName;
 
 /// Longest operator name, so that `client-<name>` is one DNS label.
-pub const CLIENT_NAME_MAX_BYTES: usize = 63 - "client-".len();
+pub(crate) const CLIENT_NAME_MAX_BYTES: usize = 63 - "client-".len();
 /// Maximum number of remote users. Revoked ones count, because their names stay reserved.
-pub const OPERATORS_MAX: usize = 4096;
+pub(crate) const OPERATORS_MAX: usize = 4096;
 
 /// An operator's name in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -199,7 +199,11 @@ pub(super) fn set_profile(step: &mut Step, profile: Profile) -> Result<Reply, Re
 ///
 /// # Errors
 /// [`Rejected::NodeNeeded`], which names the unresponsive voters.
-pub fn removal_waits_for_nobody(state: &State, name: &NodeName, silent: &BTreeSet<SessionId>) -> Result<(), Rejected> {
+pub(crate) fn removal_waits_for_nobody(
+    state: &State,
+    name: &NodeName,
+    silent: &BTreeSet<SessionId>,
+) -> Result<(), Rejected> {
     let named = state.nodes.iter().find(|(_, node)| node.name == *name).map(|(id, _)| *id);
     // `apply` reports all other problems.
     let waits = |id: &NodeId| {

@@ -53,7 +53,7 @@ pub(crate) mod tests;
 
 use std::collections::BTreeSet;
 
-pub use self::cluster::removal_waits_for_nobody;
+pub(crate) use self::cluster::removal_waits_for_nobody;
 pub(crate) use self::definition::check_same_database;
 pub use self::replication::check_removal;
 use self::step::Step;
@@ -113,7 +113,7 @@ pub fn apply_under(rules: &Rules, state: &mut State, index: LogIndex, entry: &En
 }
 
 /// Applies an entry without a command (Raft's own).
-pub fn apply_blank(state: &mut State, index: LogIndex) {
+pub(crate) fn apply_blank(state: &mut State, index: LogIndex) {
     state.applied = state.applied.max(index);
 }
 

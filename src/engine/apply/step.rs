@@ -142,12 +142,12 @@ impl<'a> Step<'a> {
     }
 
     /// Looks up a fencing target, which is a current or former member.
-    pub fn to_fence(&self, name: &NodeName) -> Result<NodeId, Rejected> {
+    pub(crate) fn to_fence(&self, name: &NodeName) -> Result<NodeId, Rejected> {
         self.state.to_fence(name).ok_or_else(|| Rejected::NoSuchNode { node: name.to_string() })
     }
 
     /// The name of a current or former member.
-    pub fn fenced_name(&self, node: NodeId) -> Result<NodeName, Rejected> {
+    pub(crate) fn fenced_name(&self, node: NodeId) -> Result<NodeName, Rejected> {
         self.state.member_or_former(node).cloned().ok_or_else(|| Rejected::NoSuchNode { node: node.to_string() })
     }
 
@@ -155,7 +155,7 @@ impl<'a> Step<'a> {
         self.state.packages.get(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })
     }
 
-    pub fn package_mut(&mut self, package: &PackageName) -> Result<&mut PackageEntry, Rejected> {
+    pub(crate) fn package_mut(&mut self, package: &PackageName) -> Result<&mut PackageEntry, Rejected> {
         self.state.packages.get_mut(package).ok_or_else(|| Rejected::NoSuchPackage { package: package.clone() })
     }
 
@@ -166,7 +166,7 @@ impl<'a> Step<'a> {
     }
 
     /// Checks that the package may be assigned to the node now, and returns the node's name.
-    pub fn may_own(&self, package: &PackageName, node: NodeId) -> Result<NodeName, Rejected> {
+    pub(crate) fn may_own(&self, package: &PackageName, node: NodeId) -> Result<NodeName, Rejected> {
         let entry = self.package(package)?;
         let name = self.member(node)?;
         let refuse = |why: String| Rejected::NotEligible { package: package.clone(), node: name.clone(), why };
@@ -203,7 +203,7 @@ impl<'a> Step<'a> {
     }
 
     /// Halts those of a lost node's packages that have `autostart` disabled. They then wait for `run`.
-    pub fn halt_unless_autostart(&mut self, lost: &[PackageName]) {
+    pub(crate) fn halt_unless_autostart(&mut self, lost: &[PackageName]) {
         // A package with a dependency that has an owner is not halted: it is assigned once the dependency runs.
         let waits = |name: &&PackageName| {
             let entry = self.state.packages.get(*name);
@@ -228,7 +228,7 @@ impl<'a> Step<'a> {
     }
 
     /// Removes a session and returns its packages, which become unowned (rule 21).
-    pub fn end_session(&mut self, session: SessionId, why: &str) -> Vec<PackageName> {
+    pub(crate) fn end_session(&mut self, session: SessionId, why: &str) -> Vec<PackageName> {
         let cause = self.cause(why);
         self.state.ending.remove(&session);
         self.state.retimed.remove(&session);

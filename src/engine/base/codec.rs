@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 pub const VERSION: u8 = 1;
 
 /// Bytes the envelope adds: version, CRC-32 of the rest.
-pub const ENVELOPE_BYTES: usize = 5;
+pub(crate) const ENVELOPE_BYTES: usize = 5;
 
 /// Why a record could not be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

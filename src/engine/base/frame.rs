@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use crate::engine::base::codec::{self, DecodeError};
 
 /// Bytes of the length prefix.
-pub const PREFIX_BYTES: usize = 4;
+pub(crate) const PREFIX_BYTES: usize = 4;
 
 /// Why a frame could not be encoded or decoded. The stream is unusable afterwards.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

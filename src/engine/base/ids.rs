@@ -71,7 +71,7 @@ pub struct ClusterId(pub u64);
 
 impl ClusterId {
     /// The XOR of the id's bytes, because a reservation key has only one byte for it.
-    pub fn folded(self) -> u8 {
+    pub(crate) fn folded(self) -> u8 {
         self.0.to_be_bytes().into_iter().fold(0, |folded, byte| folded ^ byte)
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Limits the number of concurrent operations. `K` identifies an operation, and `T` is the time type.
 #[derive(Clone, Debug)]
-pub struct Lane<K, T> {
+pub(crate) struct Lane<K, T> {
     slots: usize,
     /// The longest time for which an operation occupies a slot.
     slot_timeout: Duration,

@@ -8,6 +8,6 @@ pub(crate) mod backoff;
 pub mod codec;
 pub mod frame;
 pub mod ids;
-pub mod lane;
+pub(crate) mod lane;
 pub mod profile;
 pub mod time;

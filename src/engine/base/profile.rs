@@ -10,7 +10,7 @@ use crate::package::Millis;
 /// Bound on each node's clock rate error against true time (leases.md, `rho`), in parts per thousand.
 pub const RHO_PERMILLE: u64 = 10;
 /// The maximum latency of a kernel timer (leases.md, `j`).
-pub const KERNEL_LATENESS: Duration = Duration::from_millis(25);
+pub(crate) const KERNEL_LATENESS: Duration = Duration::from_millis(25);
 /// Longer than the round-trip time of any usable link.
 const WITNESS_HEARTBEAT_MAX: Duration = Duration::from_millis(200);
 
@@ -67,7 +67,7 @@ impl Profile {
     }
 
     /// Time between two renewals.
-    pub fn renew_every(self) -> Duration {
+    pub(crate) fn renew_every(self) -> Duration {
         match self {
             Profile::Default => Duration::from_millis(100),
             Profile::Fast => Duration::from_millis(20),

@@ -25,7 +25,7 @@ pub enum Compare {
 
 impl Compare {
     /// All operators, with the sign used in commands and JSON.
-    pub const SIGNS: [(&str, Compare); 6] = [
+    pub(crate) const SIGNS: [(&str, Compare); 6] = [
         ("=", Compare::Equal),
         ("!=", Compare::NotEqual),
         ("<", Compare::Less),

@@ -7,7 +7,7 @@ use super::{Changed, Outcome, RequestId, Txn};
 use crate::engine::base::codec;
 
 /// Maximum number of remembered requests. One that is repeated after this many others is executed again.
-pub const REQUESTS_MAX: usize = 65_536;
+pub(crate) const REQUESTS_MAX: usize = 65_536;
 /// Memory limit for remembered requests. Fewer are kept if their outcomes are large.
 pub const REQUESTS_MAX_BYTES: u64 = 32 << 20;
 /// The fixed overhead counted per request, as measured by `tests/kv_memory.rs`.
@@ -16,7 +16,7 @@ const REQUEST_COST_BYTES: u64 = 320;
 /// The outcomes of the most recent requests that had an id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored")]
-pub struct Requests {
+pub(crate) struct Requests {
     outcomes: OrdMap<RequestId, Remembered>,
     oldest_first: Vector<RequestId>,
     #[serde(skip)]
@@ -80,16 +80,12 @@ impl Requests {
         Ok(Some(&remembered.outcome))
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.oldest_first.len()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.oldest_first.is_empty()
-    }
-
     /// Stores an outcome and evicts the oldest ones beyond the limits. The newest is always kept.
-    pub fn remember(&mut self, request: RequestId, txn: &Txn, outcome: Outcome) {
+    pub(crate) fn remember(&mut self, request: RequestId, txn: &Txn, outcome: Outcome) {
         self.bytes += cost(&outcome);
         match self.outcomes.insert(request, Remembered { outcome, of: Some(Fingerprint::of(txn)) }) {
             Some(before) => self.bytes -= cost(&before.outcome),

@@ -166,7 +166,7 @@ fn by_ref(bound: &Bound<String>) -> Bound<&str> {
 ///
 /// # Errors
 /// A message that names the exceeded limit.
-pub fn check_size(txn: &Txn) -> Result<u64, String> {
+pub(crate) fn check_size(txn: &Txn) -> Result<u64, String> {
     let steps = txn.when.len() + txn.then.len() + txn.otherwise.len();
     if steps > TXN_STEPS_MAX {
         return Err(format!("the transaction has {steps} conditions and changes; the limit is {TXN_STEPS_MAX}"));

@@ -52,7 +52,7 @@ pub struct Coverage {
 
 impl Coverage {
     /// Whether the mode has never been turned on.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         *self == Self::default()
     }
 
@@ -72,7 +72,7 @@ impl Coverage {
     }
 
     /// Whether the session's keeper has reported that it is extending its lease.
-    pub fn is_extending(&self, session: SessionId) -> bool {
+    pub(crate) fn is_extending(&self, session: SessionId) -> bool {
         self.sessions.get(&session) == Some(&true)
     }
 

@@ -144,7 +144,7 @@ impl Knowledge {
     }
 
     /// The voter's current incarnation, if it belongs to the keeper process with this nonce (rule 9).
-    pub fn incarnation_of(&self, voter: NodeId, nonce: Nonce) -> Option<Incarnation> {
+    pub(crate) fn incarnation_of(&self, voter: NodeId, nonce: Nonce) -> Option<Incarnation> {
         self.voters.get(&voter).filter(|(known, _)| *known == nonce).map(|(_, incarnation)| *incarnation)
     }
 }
@@ -152,7 +152,7 @@ impl Knowledge {
 #[cfg(test)]
 impl Knowledge {
     /// Learns `fact` at `index`, filling the gap with empty entries.
-    pub fn learn_at(&mut self, index: LogIndex, fact: Fact) {
+    pub(crate) fn learn_at(&mut self, index: LogIndex, fact: Fact) {
         for silent in self.index.0 + 1..index.0 {
             assert!(self.learn(Learn::Step { index: LogIndex(silent), facts: Vec::new() }));
         }

@@ -34,7 +34,7 @@ pub fn current(state: &State, agreed: &[(NodeId, Incarnation)], rules: &Rules) -
 ///
 /// # Errors
 /// The first set without a majority. The check also fails if there is no lease set.
-pub fn of_every_set(state: &State, voters: &BTreeSet<NodeId>, rules: &Rules) -> Result<(), Missing> {
+pub(crate) fn of_every_set(state: &State, voters: &BTreeSet<NodeId>, rules: &Rules) -> Result<(), Missing> {
     let newest = state.lease_sets.last_key_value().ok_or(Missing { set: None, have: 0, needed: 1 })?.0;
     let counted = state.lease_sets.iter().filter(|(set, _)| rules.hold(Rule::EverySet) || *set == newest);
     for (set, members) in counted {

@@ -28,6 +28,7 @@ pub use knowledge::{Fact, Knowledge, Learn};
 pub use majority::majority;
 pub use message::{Message, Refusal};
 pub use promiser::{Notice, Promiser};
-pub use reach::{Missing, Reach, may_add};
+pub(crate) use reach::may_add;
+pub use reach::{Missing, Reach};
 pub use rules::{Rule, Rules};
 pub use sets::Retirement;

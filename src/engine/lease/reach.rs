@@ -10,7 +10,7 @@ use crate::engine::{NodeId, State, VoterTime};
 
 /// How long a host's report is valid, measured from the request. It exceeds the slowest reply, so that all hosts'
 /// reports overlap, yet is short enough that a dead keeper soon stops counting as ready.
-pub const WORD_LASTS: Duration = Duration::from_secs(3);
+pub(crate) const WORD_LASTS: Duration = Duration::from_secs(3);
 
 /// Which keepers each host reached, and which of those reported that they are ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Reach {
     }
 
     /// Drops reports older than [`WORD_LASTS`].
-    pub fn forget_old(&mut self, now: VoterTime) {
+    pub(crate) fn forget_old(&mut self, now: VoterTime) {
         self.reports.retain(|_, report| now.since(report.queried_at) < WORD_LASTS);
     }
 
@@ -117,7 +117,7 @@ impl fmt::Display for Missing {
 ///
 /// # Errors
 /// The first condition that fails.
-pub fn may_add(
+pub(crate) fn may_add(
     state: &State,
     members: &BTreeSet<NodeId>,
     ready: &BTreeSet<NodeId>,

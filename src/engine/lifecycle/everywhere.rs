@@ -64,7 +64,7 @@ impl LocalReport {
     }
 
     /// Whether the reports are equal apart from their timestamps.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
         (self.condition, &self.resources, &self.note) == (other.condition, &other.resources, &other.note)
     }
 }
@@ -123,7 +123,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
 }
 
 /// The total start timeout of the every-node resources. Placement waits at most this long for a healthy node.
-pub fn first_start(entry: &PackageEntry) -> Millis {
+pub(crate) fn first_start(entry: &PackageEntry) -> Millis {
     Millis(entry.definition.on(On::EveryNode).map(|resource| resource.start_timeout.0).sum())
 }
 

@@ -6,7 +6,7 @@
 //! - [`fence`]: external fencing. [`tuning`]: profile recommendations.
 
 pub mod fence;
-pub mod peer_report;
+pub(crate) mod peer_report;
 pub mod standalone;
 pub(crate) mod tolerance;
 pub mod tuning;

@@ -25,7 +25,7 @@ use crate::package::NodeName;
 /// How far the new cluster's log starts beyond the last known index of the old one. The gap exceeds the entries, and so
 /// the tokens, that the old cluster can have produced since (10,000 a second for five days). The token in a reservation
 /// key has seven more bits, which allow for repeats.
-pub const INDEX_GAP: u64 = 1 << 32;
+pub(crate) const INDEX_GAP: u64 = 1 << 32;
 
 /// Records that this cluster was created by force-standalone, and which other nodes are confirmed off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,12 +62,12 @@ pub struct Confirmation {
 
 impl Standalone {
     /// The former members that are not confirmed off.
-    pub fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &Former)> {
+    pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &Former)> {
         self.formers.iter().filter(|(_, former)| former.off.is_none()).map(|(id, former)| (*id, former))
     }
 
     /// The comma-separated names of [`Self::unconfirmed`].
-    pub fn unconfirmed_names(&self) -> String {
+    pub(crate) fn unconfirmed_names(&self) -> String {
         self.unconfirmed().map(|(_, former)| former.name.as_str()).join(", ")
     }
 
@@ -92,18 +92,18 @@ impl Standalone {
 
 impl State {
     /// Why no package may be assigned yet after force-standalone (rule 19).
-    pub fn standalone_wait(&self) -> Option<String> {
+    pub(crate) fn standalone_wait(&self) -> Option<String> {
         self.standalone.as_ref().and_then(Standalone::wait)
     }
 
     /// The name of a member, or of a former member of the old cluster.
-    pub fn member_or_former(&self, node: NodeId) -> Option<&NodeName> {
+    pub(crate) fn member_or_former(&self, node: NodeId) -> Option<&NodeName> {
         let former = || self.standalone.as_ref().and_then(|standalone| standalone.formers.get(&node)).map(|f| &f.name);
         self.nodes.get(&node).map(|n| &n.name).or_else(former)
     }
 
     /// Resolves the name of a fencing target. An unconfirmed former member takes precedence over a current member.
-    pub fn to_fence(&self, name: &NodeName) -> Option<NodeId> {
+    pub(crate) fn to_fence(&self, name: &NodeName) -> Option<NodeId> {
         let mut formers = self.standalone.iter().flat_map(Standalone::unconfirmed);
         let former = formers.find(|(_, former)| former.name == *name).map(|(id, _)| id);
         former.or_else(|| self.node_named(name))
@@ -146,7 +146,7 @@ pub enum NotAlone {
 ///
 /// # Errors
 /// [`NotAlone`].
-pub fn may_go_standalone(state: &State, me: NodeId) -> Result<(&Cluster, &Node), NotAlone> {
+pub(crate) fn may_go_standalone(state: &State, me: NodeId) -> Result<(&Cluster, &Node), NotAlone> {
     let old = state.cluster.as_ref().ok_or(NotAlone::NoCluster)?;
     // In a pair, the only voter may be the node that was lost.
     if !state.raft_voters.contains(&me) && state.peer_of(me).is_none() {
@@ -266,7 +266,7 @@ impl ClusterId {
     /// Derives from the random `chance` a different id with the same [`Self::folded`] value, which is all that
     /// reservation keys contain. The standalone cluster can therefore preempt an old owner's LUN with its larger token.
     #[must_use]
-    pub fn of_the_family(self, chance: ClusterId) -> ClusterId {
+    pub(crate) fn of_the_family(self, chance: ClusterId) -> ClusterId {
         let other = ClusterId(chance.0 ^ u64::from(chance.folded() ^ self.folded()));
         // The result must differ from `self`. Flipping the same bit in two bytes preserves the fold.
         if other == self { ClusterId(other.0 ^ 0x0101) } else { other }

@@ -24,7 +24,7 @@ pub struct NodeMeasurement {
 
 /// The assessment of one profile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProfileAdvice {
+pub(crate) struct ProfileAdvice {
     pub profile: Profile,
     /// The expected downtime when an owner is lost, excluding resource starts.
     pub outage: Millis,
@@ -36,7 +36,7 @@ pub struct ProfileAdvice {
 const USED_MAX_PERCENT: u64 = 60;
 
 /// The 99th percentile of `times`.
-pub fn all_but_the_slowest(mut times: Vec<Duration>) -> Duration {
+pub(crate) fn all_but_the_slowest(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
     let last = times.len().saturating_sub(1 + times.len() / 100);
     times.get(last).copied().unwrap_or_default()

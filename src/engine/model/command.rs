@@ -24,20 +24,20 @@ use crate::engine::{Incarnation, Level, LogIndex, NodeId, Nonce, Profile, Sessio
 use crate::package::{Millis, NodeName, Package, PackageName};
 
 /// Maximum number of unused, unexpired join tokens.
-pub const JOIN_TOKENS_MAX: usize = 64;
+pub(crate) const JOIN_TOKENS_MAX: usize = 64;
 /// A node that authenticates with the shared secret gets no join token once this many are unused. The remainder is
 /// reserved for operators.
-pub const INTRODUCED_TOKENS_MAX: usize = JOIN_TOKENS_MAX / 2;
+pub(crate) const INTRODUCED_TOKENS_MAX: usize = JOIN_TOKENS_MAX / 2;
 /// Maximum size of a lease set. Every holder contacts every member several times a second.
-pub const LEASE_SET_MAX: usize = 15;
+pub(crate) const LEASE_SET_MAX: usize = 15;
 /// Maximum number of packages in a cluster.
-pub const PACKAGES_MAX: usize = 1000;
+pub(crate) const PACKAGES_MAX: usize = 1000;
 /// Maximum number of resources stored from one report.
 pub const RESOURCES_MAX: usize = 100;
 /// Shortest lease time that can be registered.
-pub const TTL_MIN: Millis = Millis(50);
+pub(crate) const TTL_MIN: Millis = Millis(50);
 /// Longest lease time that can be registered.
-pub const TTL_MAX: Millis = Millis(60_000);
+pub(crate) const TTL_MAX: Millis = Millis(60_000);
 
 /// A log entry: a command with its timestamp and author. `apply` uses this timestamp and never reads a clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

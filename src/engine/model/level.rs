@@ -49,7 +49,7 @@ impl Level {
     pub const PROGRAM: Self = Self::EIGHTH;
 
     /// Whether this is the level assumed for states and binaries that predate levels.
-    pub fn is_first(&self) -> bool {
+    pub(crate) fn is_first(&self) -> bool {
         *self == Self::FIRST
     }
 
@@ -229,7 +229,7 @@ impl ProgramVersion {
     }
 
     /// The version assumed for an agent that responds but does not understand the version request.
-    pub fn before_levels() -> Self {
+    pub(crate) fn before_levels() -> Self {
         Self { level: Level::FIRST, version: "0.1.0".to_owned() }
     }
 }
@@ -258,7 +258,7 @@ impl Command {
     /// Downgrades the command for a cluster at `level`, by converting purely informational fields to text or omitting
     /// them.
     #[must_use]
-    pub fn told_to(mut self, level: Level) -> Self {
+    pub(crate) fn told_to(mut self, level: Level) -> Self {
         if level >= Level::SECOND {
             return self;
         }

@@ -8,5 +8,5 @@
 pub(crate) mod changed;
 pub mod command;
 pub mod level;
-pub mod rejected;
+pub(crate) mod rejected;
 pub mod state;

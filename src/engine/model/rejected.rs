@@ -229,7 +229,7 @@ pub enum Rejected {
 impl Rejected {
     /// Whether a join failed because of its token, so that a new one could succeed. Members return the refusal as text.
     /// Other releases compare these two messages too, so their wording must not change.
-    pub fn is_of_token(sentence: &str) -> bool {
+    pub(crate) fn is_of_token(sentence: &str) -> bool {
         [Self::TokenUnknown, Self::TokenExpired].iter().any(|rejected| rejected.to_string() == sentence)
     }
 }

@@ -39,7 +39,7 @@ use crate::engine::{
 use crate::package::{Millis, NodeName, Package, PackageName, Resource, ResourceName};
 
 /// Maximum number of removed nodes whose removal index is stored.
-pub const REMOVED_MAX: usize = 64;
+pub(crate) const REMOVED_MAX: usize = 64;
 
 /// The complete replicated state of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -227,7 +227,7 @@ impl State {
     }
 
     /// The number of join tokens that are valid at `now`.
-    pub fn tokens_unexpired(&self, now: WallMillis) -> usize {
+    pub(crate) fn tokens_unexpired(&self, now: WallMillis) -> usize {
         self.join_tokens.values().filter(|until| **until >= now).count()
     }
 
@@ -237,7 +237,7 @@ impl State {
     }
 
     /// The member that has `address` as its cluster address or as a heartbeat link.
-    pub fn node_at(&self, address: IpAddr) -> Option<&Node> {
+    pub(crate) fn node_at(&self, address: IpAddr) -> Option<&Node> {
         let mut nodes = self.nodes.values();
         nodes.find(|node| node.address.ip() == address || node.links.iter().any(|link| link.ip() == address))
     }
@@ -257,7 +257,7 @@ impl State {
     }
 
     /// Whether to accept a remote user who presents this cluster's certificate.
-    pub fn admits_operator(&self, name: &ClientName) -> bool {
+    pub(crate) fn admits_operator(&self, name: &ClientName) -> bool {
         self.operators.get(name).is_some_and(|operator| operator.revoked.is_none())
     }
 
@@ -271,7 +271,7 @@ impl State {
 
     /// Whether the node owns no package and none awaits its fencing. For a node that is being removed this stays true,
     /// because it receives no packages.
-    pub fn is_idle(&self, node: NodeId) -> bool {
+    pub(crate) fn is_idle(&self, node: NodeId) -> bool {
         let owns = self.packages.values().any(|entry| entry.is_owned_by(node));
         !owns && self.waiting_for(node).is_empty()
     }
@@ -283,7 +283,7 @@ impl State {
 
     /// Expands an `all_nodes` definition to list every member except witnesses, in the order in which they joined.
     #[must_use]
-    pub fn with_members(&self, definition: &Package) -> Package {
+    pub(crate) fn with_members(&self, definition: &Package) -> Package {
         let mut whole = definition.clone();
         if whole.constraints.all_nodes {
             whole.nodes = self.nodes.values().filter(|node| !node.witness).map(|node| node.name.clone()).collect();
@@ -485,7 +485,7 @@ impl PackageEntry {
         &self.definition.name
     }
 
-    pub fn is_owned_by(&self, node: NodeId) -> bool {
+    pub(crate) fn is_owned_by(&self, node: NodeId) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.node == node)
     }
 

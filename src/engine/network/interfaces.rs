@@ -113,6 +113,6 @@ impl ContestedAddresses {
 }
 
 /// The warning for an address conflict, including the remedy.
-pub fn contested_sentence(address: IpAddr, by: &str, node: &NodeName) -> String {
+pub(crate) fn contested_sentence(address: IpAddr, by: &str, node: &NodeName) -> String {
     wording::address_conflict(Level::PROGRAM, address, by, node)
 }

@@ -51,7 +51,7 @@ pub(crate) use self::redis::completeness::Gap;
 pub use self::redis::takeover::{ServerAddress, ServerSearch};
 pub(crate) use self::redis::{Holdings, RedisDetails, RedisGuidance, Saving, StreamEnd, WriteRefusal};
 pub(crate) use self::view::replicas;
-pub use self::view::{ReplicaStatus, ReplicaView};
+pub(crate) use self::view::{ReplicaStatus, ReplicaView};
 pub use self::warnings::Warning;
 use super::{LogIndex, NodeId, State, Token};
 use crate::engine::Feature;

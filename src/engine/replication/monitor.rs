@@ -56,7 +56,7 @@ struct Progress {
 
 impl Monitor {
     /// The entries to propose, the most urgent first. `password` is called only for the seed of a new data set.
-    pub fn decide(
+    pub(crate) fn decide(
         &mut self,
         state: &State,
         (package, me): (&PackageName, NodeId),

@@ -161,7 +161,7 @@ impl Observation {
     }
 
     /// The followers that have flushed the barrier.
-    pub fn past_barrier(&self) -> Vec<CopyId> {
+    pub(crate) fn past_barrier(&self) -> Vec<CopyId> {
         let (Some(barrier), Some(positions)) = (self.barrier, &self.positions) else { return Vec::new() };
         positions.followers.iter().filter(|(_, it)| it.flushed >= barrier.position).map(|(id, _)| *id).collect()
     }

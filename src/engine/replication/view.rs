@@ -10,7 +10,7 @@ use crate::package::{NodeName, PackageName};
 /// One copy of a replicated resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct ReplicaView {
+pub(crate) struct ReplicaView {
     pub package: PackageName,
     pub node: NodeName,
     /// `primary`, `replica` or `stopped`.
@@ -54,7 +54,7 @@ pub struct ReplicaView {
 /// How current a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ReplicaStatus {
+pub(crate) enum ReplicaStatus {
     /// It has every acknowledged write.
     InSync,
     /// It is the source of asynchronous replication, or was the last one.

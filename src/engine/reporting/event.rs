@@ -9,9 +9,9 @@ use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName, ResourceName};
 
 /// Maximum number of events in the state. [`crate::engine::reporting::ledger`] says which ones are evicted.
-pub const LEDGER_MAX: usize = 1000;
+pub(crate) const LEDGER_MAX: usize = 1000;
 /// Maximum length of a string in the state; longer ones are truncated.
-pub const TEXT_MAX_BYTES: usize = 500;
+pub(crate) const TEXT_MAX_BYTES: usize = 500;
 
 /// One record of the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,7 +155,7 @@ impl Event {
 
     /// A copy with the reason rendered as text, as the API shows it.
     #[must_use]
-    pub fn in_words(&self) -> Self {
+    pub(crate) fn in_words(&self) -> Self {
         Self { why: self.why.in_words(), ..self.clone() }
     }
 }

@@ -12,7 +12,7 @@
 //! - `marker`: facts that released formats carry as text.
 //! - [`output`] and `package_log`: the output of programs, and the format of a package's log. `log_times`: when its lines were captured.
 
-pub mod check_warning;
+pub(crate) mod check_warning;
 pub(crate) mod drift;
 pub mod event;
 mod event_kind;

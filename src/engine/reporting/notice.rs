@@ -18,7 +18,7 @@ use crate::engine::{LogIndex, WallMillis};
 use crate::package::{NodeName, PackageName};
 
 /// Maximum number of targets whose delivery progress is stored.
-pub const TARGETS_MAX: usize = 32;
+pub(crate) const TARGETS_MAX: usize = 32;
 /// Maximum number of packages named in one message.
 const NAMED_MAX: usize = 3;
 /// A backlog of more notifications than this is sent as one summary.

@@ -28,7 +28,7 @@ pub fn quoted(output: &str) -> String {
 }
 
 /// Hides the quoted output in a JSON document. A truncated quotation extends to the end of its string.
-pub fn hidden(json: &str) -> String {
+pub(crate) fn hidden(json: &str) -> String {
     let mut shown = String::with_capacity(json.len());
     let mut rest = json;
     while let Some((before, quoted)) = rest.split_once(OPEN) {

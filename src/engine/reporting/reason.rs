@@ -85,13 +85,13 @@ impl Reason {
     }
 
     /// Whether this is free text, the only form that level 1 can decode.
-    pub fn is_words(&self) -> bool {
+    pub(crate) fn is_words(&self) -> bool {
         matches!(self, Reason::Words(_))
     }
 
     /// Converts the reason to free text.
     #[must_use]
-    pub fn in_words(&self) -> Self {
+    pub(crate) fn in_words(&self) -> Self {
         Reason::Words(self.to_string())
     }
 
@@ -147,7 +147,7 @@ impl Reason {
 
     /// A copy with its strings truncated for storage in the state.
     #[must_use]
-    pub fn clipped(&self) -> Self {
+    pub(crate) fn clipped(&self) -> Self {
         match self {
             Reason::Words(text) => Reason::Words(clip(text)),
             Reason::Unreached { owner, why, next } => {

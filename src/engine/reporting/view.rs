@@ -106,12 +106,12 @@ impl PackageView {
 
     /// Whether the package should run but every node has failed or is not permitted. Failed nodes are retried
     /// automatically.
-    pub fn failed_everywhere(&self) -> bool {
+    pub(crate) fn failed_everywhere(&self) -> bool {
         self.state == StateWord::FailingOver && self.nodes.iter().all(|node| !node.permitted)
     }
 
     /// Whether the package has failed on every permitted node since `run`, even if some are being retried.
-    pub fn was_failed_by_all(&self) -> bool {
+    pub(crate) fn was_failed_by_all(&self) -> bool {
         let mut permitted = self.nodes.iter().filter(|node| node.permitted || node.failures > 0).peekable();
         permitted.peek().is_some() && permitted.all(|node| node.failures > 0)
     }

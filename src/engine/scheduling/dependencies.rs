@@ -53,7 +53,7 @@ fn reach<'s>(
 }
 
 /// Describes the unmet dependency that prevents the package from running, if any.
-pub fn unmet_dependency(state: &State, entry: &PackageEntry) -> Option<String> {
+pub(crate) fn unmet_dependency(state: &State, entry: &PackageEntry) -> Option<String> {
     let needed = bases(state, entry);
     let of = |base: &&PackageEntry| {
         Some(format!("it depends on '{}', which {}", base.definition.name, why_unavailable(state, base)?))
@@ -113,7 +113,7 @@ pub fn survives(state: &State, entry: &PackageEntry, session: SessionId) -> bool
 }
 
 /// A dependent that still has an owner and must stop first. Dependents in maintenance are not waited for.
-pub fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
+pub(crate) fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s PackageName> {
     let is_there = |name: &&PackageName| {
         let owned = state.packages.get(*name).is_some_and(|dependent| dependent.owner.is_some());
         owned && state.maintenance.of(name).is_none()
@@ -122,14 +122,14 @@ pub fn stops_first<'s>(state: &'s State, entry: &'s PackageEntry) -> Option<&'s 
 }
 
 /// Whether the owner must and can stop the package, and no next owner has been chosen.
-pub fn is_leaving(state: &State, entry: &PackageEntry) -> bool {
+pub(crate) fn is_leaving(state: &State, entry: &PackageEntry) -> bool {
     let is_held = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Held);
     let Some(owner) = entry.owner.as_ref().filter(|owner| owner.moving_to.is_none() && !is_held) else { return false };
     state.maintenance.of(entry.name()).is_none() && reason_to_stop(state, owner.node, entry).is_some()
 }
 
 /// A `with` dependency that `node` does not own.
-pub fn parted<'s>(state: &State, entry: &'s PackageEntry, node: NodeId) -> Option<&'s PackageName> {
+pub(crate) fn parted<'s>(state: &State, entry: &'s PackageEntry, node: NodeId) -> Option<&'s PackageName> {
     let is_there = |name: &PackageName| {
         let owner = state.packages.get(name).and_then(|base| base.owner.as_ref());
         owner.is_some_and(|owner| owner.node == node)
@@ -144,7 +144,7 @@ pub fn priority(state: &State, entry: &PackageEntry) -> i32 {
 }
 
 /// The packages that should run and must be on this package's node, directly or indirectly.
-pub fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
+pub(crate) fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     let with = |entry: &'s PackageEntry| {
         let own = entry.name();
         let is_with = |name: &&PackageName| {
@@ -159,7 +159,12 @@ pub fn companions<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s Pack
 }
 
 /// The number of [`companions`] that could not run on `node`, or would be unreachable for clients there.
-pub fn stranded<'s>(state: &'s State, entry: &'s PackageEntry, occupancy: &Occupancy<'s>, node: NodeId) -> usize {
+pub(crate) fn stranded<'s>(
+    state: &'s State,
+    entry: &'s PackageEntry,
+    occupancy: &Occupancy<'s>,
+    node: NodeId,
+) -> usize {
     let companions = companions(state, entry);
     if companions.is_empty() {
         return 0;

@@ -12,7 +12,7 @@ pub mod dependencies;
 pub(super) mod fixtures;
 pub mod forecast;
 pub mod maintenance;
-pub mod occupancy;
+pub(crate) mod occupancy;
 pub mod placement;
 pub mod planner;
 pub mod preflight;

@@ -9,7 +9,7 @@ use crate::package::{Package, PackageName};
 
 /// The load of all nodes. The planner updates it as it decides, so that later decisions account for earlier ones.
 #[derive(Clone, Debug, Default)]
-pub struct Occupancy<'s> {
+pub(crate) struct Occupancy<'s> {
     locations: BTreeMap<&'s PackageName, NodeId>,
     nodes: BTreeMap<NodeId, Load<'s>>,
     empty_load: Load<'s>,
@@ -77,7 +77,7 @@ impl<'s> Occupancy<'s> {
     }
 
     /// The node that a package is on, or is planned to move to.
-    pub fn seat(&self, package: &PackageName) -> Option<NodeId> {
+    pub(crate) fn seat(&self, package: &PackageName) -> Option<NodeId> {
         self.locations.get(package).copied()
     }
 
@@ -129,7 +129,7 @@ impl<'s> Load<'s> {
     ///
     /// # Errors
     /// The violated constraint.
-    pub fn has_capacity_for(
+    pub(crate) fn has_capacity_for(
         &self,
         entry: &PackageEntry,
         capacities: Option<&BTreeMap<String, u32>>,

@@ -23,7 +23,7 @@ pub(crate) use self::filters::accepts;
 pub use self::filters::{eligible, stays};
 pub use self::obstacle::Obstacle;
 pub(crate) use self::reachability::no_ping;
-pub use self::reachability::{cannot_serve, no_link};
+pub(crate) use self::reachability::{cannot_serve, no_link};
 use crate::engine::model::state::{Eligibility, PackageEntry, State};
 use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::{NodeId, SessionId};
@@ -66,7 +66,7 @@ pub fn place(state: &State, entry: &PackageEntry, barred: &ExcludedNodes) -> Pla
 }
 
 /// Like [`place`], but with an occupancy that includes decisions not yet in the state.
-pub fn place_among<'s>(
+pub(crate) fn place_among<'s>(
     state: &'s State,
     entry: &'s PackageEntry,
     barred: &ExcludedNodes,
@@ -85,7 +85,7 @@ pub fn place_among<'s>(
 
 impl Placement {
     /// A node that is preferred to every candidate, and is ruled out only because it has just come up.
-    pub fn awaited(&self, order: &[NodeName]) -> Option<&NodeName> {
+    pub(crate) fn awaited(&self, order: &[NodeName]) -> Option<&NodeName> {
         let best = self.candidates.first().and_then(|candidate| position(order, &candidate.name));
         let arriving = self.ruled_out.iter().filter(|ruled| ruled.obstacle == Obstacle::Arriving);
         arriving.map(|ruled| &ruled.name).find(|name| best.is_none() || position(order, name) < best)
@@ -93,7 +93,7 @@ impl Placement {
 
     /// Rules out the candidates that cannot serve clients, because a working package gains nothing by moving there.
     #[must_use]
-    pub fn answered_only(self) -> Self {
+    pub(crate) fn answered_only(self) -> Self {
         let mut candidates = Vec::new();
         let mut ruled_out = self.ruled_out;
         for candidate in self.candidates {
@@ -132,7 +132,7 @@ impl Placement {
     }
 
     /// Lists why nodes are ruled out: `n1 failed (…), n2 is unresponsive`.
-    pub fn reasons(&self) -> String {
+    pub(crate) fn reasons(&self) -> String {
         if self.ruled_out.is_empty() {
             return "all listed nodes are eligible".to_owned();
         }

@@ -11,7 +11,7 @@ use crate::package::Millis;
 /// Pause after the first failure.
 const PAUSE_MIN: Millis = Millis(1000);
 /// Longest pause.
-pub const PAUSE_MAX: Millis = Millis(60_000);
+pub(crate) const PAUSE_MAX: Millis = Millis(60_000);
 const BACKOFF: Backoff = Backoff { first: PAUSE_MIN.duration(), max: PAUSE_MAX.duration() };
 /// The backoff resets after this long without a failure.
 pub(in crate::engine) const RESET_AFTER: Millis = Millis(10 * 60 * 1000);
@@ -26,7 +26,7 @@ pub struct Failures {
 
 impl Failures {
     /// Counts a failure, restarting the count if the previous one is old.
-    pub fn one_more(before: Option<Self>, now: WallMillis) -> Self {
+    pub(crate) fn one_more(before: Option<Self>, now: WallMillis) -> Self {
         let recent = before.filter(|streak| now.0.saturating_sub(streak.last.0) < RESET_AFTER.0);
         Self { count: recent.map_or(1, |streak| streak.count.saturating_add(1)), last: now }
     }

@@ -17,7 +17,7 @@ const SKEW_LIMIT: f64 = RHO_PERMILLE as f64 / 1000.0 / 2.0;
 
 /// Recent rate measurements.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Rates {
+pub(crate) struct Rates {
     from: Raw,
     /// A ring buffer with the fraction by which CLOCK_BOOTTIME was slower in each window.
     lags: [f64; WINDOWS],
@@ -50,14 +50,14 @@ impl Rates {
     }
 
     /// The difference, if it is larger than rho/2; positive if CLOCK_BOOTTIME is slower.
-    pub fn skewed(&self) -> Option<f64> {
+    pub(crate) fn skewed(&self) -> Option<f64> {
         let worst = self.lags.iter().copied().max_by(|a, b| a.abs().total_cmp(&b.abs()))?;
         (worst.abs() > SKEW_LIMIT).then_some(worst)
     }
 
     /// The fraction by which to shorten the remaining lease time for a CLOCK_BOOTTIME timer. A lag beyond rho/2 counts
     /// double, because the rate may have changed further since the measurement.
-    pub fn shortening(&self) -> f64 {
+    pub(crate) fn shortening(&self) -> f64 {
         let lag = self.lags.iter().copied().fold(0.0, f64::max);
         let counted = if lag > SKEW_LIMIT { 2.0 * lag } else { lag };
         counted.min(1.0)

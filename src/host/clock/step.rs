@@ -65,7 +65,7 @@ pub fn advance(now: Now, last: Raw, raw: Raw) -> (Now, Raw) {
 
 /// Converts a holder deadline to CLOCK_BOOTTIME, assuming that it runs slower than holder time by the fraction
 /// `shortening` (0 to 1). An early result is safe, a late one is not.
-pub fn armed_at(now: Now, deadline: HolderTime, shortening: f64) -> BootTime {
+pub(crate) fn armed_at(now: Now, deadline: HolderTime, shortening: f64) -> BootTime {
     if deadline <= now.holder {
         return now.boot.back(now.holder - deadline);
     }

@@ -59,7 +59,7 @@ impl ClientWatch {
     }
 
     /// Adds the clients that were installed or upgraded since the last call.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let Some(inotify) = &self.0 else { return };
         for path in Launch::programs().flat_map(|name| DIRECTORIES.map(|directory| Path::new(directory).join(name))) {
             // Most of them are not installed.

@@ -44,7 +44,7 @@ impl Members {
     }
 
     /// The parts of an observation that follow from the processes.
-    pub fn observation(&self, table: &Table, instance: &Instance) -> Observation {
+    pub(crate) fn observation(&self, table: &Table, instance: &Instance) -> Observation {
         let launch = |pid: &Pid| {
             let name = &table.stat(*pid)?.name;
             let program = Launch::programs().find(|program| program == name)?;

@@ -59,13 +59,13 @@ impl Records {
     }
 
     /// Returns whether the caller must run [`Self::save_requested`]. Only one thread does, so none queue behind a hung disk.
-    pub fn request_save(&self) -> bool {
+    pub(crate) fn request_save(&self) -> bool {
         self.requests.fetch_add(1, Ordering::SeqCst) == 0
     }
 
     /// Saves until no request remains.
     #[expect(clippy::disallowed_methods, reason = "the pause limits the rate of saves, and waits for no event")]
-    pub fn save_requested(&self, instances: &Instances) {
+    pub(crate) fn save_requested(&self, instances: &Instances) {
         let mut requests = self.requests.load(Ordering::SeqCst);
         while requests > 0 {
             self.save(instances);

@@ -84,7 +84,7 @@ impl Table {
     }
 
     /// The processes that have a unit's tag.
-    pub fn tagged(&self, tag: Tag) -> &[Pid] {
+    pub(crate) fn tagged(&self, tag: Tag) -> &[Pid] {
         let tags = self.tags.get_or_init(|| {
             let mut tags: BTreeMap<Tag, Vec<Pid>> = BTreeMap::new();
             for (tag, pid) in self.tree.stats.keys().filter_map(|pid| Some((Tag::of(*pid)?, *pid))) {
@@ -96,12 +96,12 @@ impl Table {
     }
 
     /// The roots that are in the table, and their descendants.
-    pub fn with_descendants(&self, roots: impl IntoIterator<Item = Pid>) -> BTreeSet<Pid> {
+    pub(crate) fn with_descendants(&self, roots: impl IntoIterator<Item = Pid>) -> BTreeSet<Pid> {
         self.tree.with_descendants(roots).into_iter().collect()
     }
 
     /// The members of a set whose parent is not in the set.
-    pub fn roots(&self, set: &BTreeSet<Pid>) -> impl Iterator<Item = (Pid, &Stat)> {
+    pub(crate) fn roots(&self, set: &BTreeSet<Pid>) -> impl Iterator<Item = (Pid, &Stat)> {
         set.iter().filter_map(|pid| Some((*pid, self.stat(*pid).filter(|stat| !set.contains(&stat.parent))?)))
     }
 

@@ -22,7 +22,7 @@ impl NetworkMounts {
     }
 
     /// The mount points on which any of the processes has a file open for writing.
-    pub fn written_by(&self, pids: &BTreeSet<Pid>) -> BTreeSet<String> {
+    pub(crate) fn written_by(&self, pids: &BTreeSet<Pid>) -> BTreeSet<String> {
         let Some(table) = &self.0 else { return BTreeSet::new() };
         let descriptors =
             pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok()).flatten().flatten();

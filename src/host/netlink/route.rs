@@ -59,12 +59,12 @@ impl Link {
     }
 
     /// Whether the link is up and has a carrier.
-    pub fn is_lit(&self) -> bool {
+    pub(crate) fn is_lit(&self) -> bool {
         self.up && self.carrier
     }
 
     /// Whether the link uses ARP and neighbour discovery with Ethernet addresses.
-    pub fn speaks(&self) -> bool {
+    pub(crate) fn speaks(&self) -> bool {
         self.resolves && self.mac.len() == 6
     }
 }
@@ -84,7 +84,7 @@ impl Master {
     /// Whether the master takes over all traffic of its ports, which makes an address on a port unreachable. A VRF only
     /// selects a routing table, and other types take only their own frames. Masters without a type pair a virtual
     /// machine's two interfaces to one network.
-    pub fn takes_all(&self) -> bool {
+    pub(crate) fn takes_all(&self) -> bool {
         ["bridge", "bond", "team", "openvswitch", ""].contains(&self.kind.as_str())
     }
 }

@@ -10,7 +10,7 @@ use super::route::{Address, Route};
 
 /// Why an address could not be deleted.
 #[derive(Debug, thiserror::Error)]
-pub enum StillThere {
+pub(crate) enum StillThere {
     #[error("{0}")]
     Netlink(#[from] NetlinkError),
     /// Its secondary addresses would be deleted too.
@@ -40,7 +40,7 @@ impl Route {
     ///
     /// # Errors
     /// See [`StillThere`].
-    pub fn delete_alone(&mut self, address: &Address, all: &[Address], device: &str) -> Result<(), StillThere> {
+    pub(crate) fn delete_alone(&mut self, address: &Address, all: &[Address], device: &str) -> Result<(), StillThere> {
         let shares_subnet = |other: &Address| {
             other.ip != address.ip
                 && (other.index, other.prefix) == (address.index, address.prefix)

@@ -21,7 +21,7 @@ const UDP: u8 = 17;
 
 /// What [`destroy_sockets`] did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Destroyed {
+pub(crate) struct Destroyed {
     /// Sockets destroyed.
     pub count: usize,
     /// Sockets the kernel refused to destroy.

@@ -138,7 +138,7 @@ impl Socket {
     }
 
     /// Asks the kernel to filter dumps by the request's fields (Linux 4.20 and later).
-    pub fn filter_dumps(&self) {
+    pub(crate) fn filter_dumps(&self) {
         let _ = self.raw.set_netlink_strict_chk(true);
     }
 
@@ -148,12 +148,12 @@ impl Socket {
     }
 
     /// The maximum number of bytes in one send.
-    pub fn longest_message(&self) -> usize {
+    pub(crate) fn longest_message(&self) -> usize {
         getsockopt(&self.raw, sockopt::SndBuf).unwrap_or_default().saturating_sub(SEND_OVERHEAD_BYTES)
     }
 
     /// Reserves `count` sequence numbers and returns the first.
-    pub fn take_seqs(&mut self, count: u32) -> u32 {
+    pub(crate) fn take_seqs(&mut self, count: u32) -> u32 {
         let first = self.seq.wrapping_add(1);
         self.seq = self.seq.wrapping_add(count);
         first
@@ -228,7 +228,7 @@ impl Socket {
     ///
     /// # Errors
     /// As [`Socket::dump`].
-    pub fn dump_as<I: Request + Clone, T>(
+    pub(crate) fn dump_as<I: Request + Clone, T>(
         &mut self,
         what: &str,
         message: &I,

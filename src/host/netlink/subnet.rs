@@ -45,7 +45,7 @@ impl Subnet {
     }
 
     /// Whether this subnet is strictly inside the subnet of `other`.
-    pub fn is_inside(&self, other: &Address) -> bool {
+    pub(crate) fn is_inside(&self, other: &Address) -> bool {
         other.prefix < self.prefix && other.covers(self.first)
     }
 }
@@ -130,7 +130,7 @@ impl Route {
     ///
     /// # Errors
     /// ENETDOWN if the interface is down, or another netlink error.
-    pub fn add_route(&mut self, route: &SubnetRoute) -> Result<(), NetlinkError> {
+    pub(crate) fn add_route(&mut self, route: &SubnetRoute) -> Result<(), NetlinkError> {
         let what = format!("add a route to {}/{}", route.to.first, route.to.prefix);
         route.messages().into_iter().try_for_each(|message| self.append(&what, message))
     }
@@ -150,7 +150,7 @@ impl Route {
     }
 
     /// Deletes every route that carries pkgctl's mark.
-    pub fn delete_our_routes(&mut self) -> Result<(), NetlinkError> {
+    pub(crate) fn delete_our_routes(&mut self) -> Result<(), NetlinkError> {
         const WHAT: &str = "list routes";
         let mut socket = Socket::open(Protocol::Route)?;
         // A router may have a million other routes.

@@ -51,7 +51,7 @@ pub enum Change {
 
 /// A subscription to link and address events.
 #[derive(Debug)]
-pub struct RouteWatch {
+pub(crate) struct RouteWatch {
     socket: Socket,
 }
 

@@ -95,7 +95,7 @@ impl Map {
     }
 
     /// Lets the map use a failed path again.
-    pub fn reinstate(self, path: DeviceNumber) -> Result<(), Errno> {
+    pub(crate) fn reinstate(self, path: DeviceNumber) -> Result<(), Errno> {
         self.send_message(&format!("reinstate_path {path}"))
     }
 

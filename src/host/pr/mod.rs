@@ -7,7 +7,7 @@
 //! - [`map`]: multipath maps. [`probe`]: finds responsive paths. [`multipathd`]: passes the key to the daemon.
 
 pub mod map;
-pub mod multipathd;
+pub(crate) mod multipathd;
 mod nexus;
 pub mod probe;
 mod sg;
@@ -86,7 +86,7 @@ impl BlockDevice {
     }
 
     /// Opens a single path that belongs to `map` or is about to be added to it.
-    pub fn open_path(map: Map, number: DeviceNumber) -> io::Result<Self> {
+    pub(crate) fn open_path(map: Map, number: DeviceNumber) -> io::Result<Self> {
         let node = map::node(number).ok_or(io::ErrorKind::NotFound)?;
         let only = OpenPath::open(number, &node)?;
         Ok(Self { path: node, map: Some(map), paths: vec![only], lost: Vec::new() })
@@ -112,7 +112,7 @@ impl BlockDevice {
     }
 
     /// The paths that are unreachable or not registered.
-    pub fn unregistered(&self) -> Vec<DeviceNumber> {
+    pub(crate) fn unregistered(&self) -> Vec<DeviceNumber> {
         let refused = self.paths.iter().filter(|path| !path.is_registered).map(|path| path.number);
         self.lost.iter().copied().chain(refused).collect()
     }

@@ -29,7 +29,7 @@ static UNREAPED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// A probe in progress.
 #[derive(Debug)]
-pub struct PathProbe {
+pub(crate) struct PathProbe {
     child: Pid,
     answer: File,
 }

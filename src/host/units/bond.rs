@@ -93,7 +93,7 @@ impl Binding {
     }
 
     /// The unit that the resource names.
-    pub fn resource_unit<'a>(&'a self, unit: &'a str) -> &'a str {
+    pub(crate) fn resource_unit<'a>(&'a self, unit: &'a str) -> &'a str {
         match &self.role {
             Role::Job { timer } => timer,
             Role::Service | Role::Timer { .. } => unit,

@@ -204,7 +204,7 @@ impl Loaded {
     }
 
     /// The commands of these settings. A setting that this version of systemd lacks has none.
-    pub async fn commands_of(&self, settings: &[&'static str]) -> Vec<UnitCommand> {
+    pub(crate) async fn commands_of(&self, settings: &[&'static str]) -> Vec<UnitCommand> {
         let mut commands = Vec::new();
         for &setting in settings {
             let entries: Vec<ExecCommand> = self.service.inner().get_property(setting).await.unwrap_or_default();

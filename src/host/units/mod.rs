@@ -13,7 +13,7 @@ mod activity;
 mod binding;
 pub(crate) mod bond;
 mod bus;
-pub mod cgroup;
+pub(crate) mod cgroup;
 pub(crate) mod container;
 mod dependencies;
 mod failure;

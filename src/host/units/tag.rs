@@ -23,7 +23,7 @@ pub(crate) struct Tag(pub u32);
 
 impl Tag {
     /// An unused tag. The host name is part of it because a host also sees the processes of its containers.
-    pub fn allocate(unit: &str, taken: &BTreeSet<Tag>) -> Option<Tag> {
+    pub(crate) fn allocate(unit: &str, taken: &BTreeSet<Tag>) -> Option<Tag> {
         let seed = crc32fast::hash(format!("{:?} {unit}", gethostname()).as_bytes()) % COUNT;
         (seed..seed + COUNT).map(|index| Tag(FIRST_NS + 2 * (index % COUNT))).find(|tag| !taken.contains(tag))
     }

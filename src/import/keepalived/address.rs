@@ -48,7 +48,7 @@ impl Virtual {
     }
 
     /// Compares two addresses, ignoring their prefix lengths.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.text == other.text || (self.ip.is_some() && self.ip == other.ip)
     }
 }

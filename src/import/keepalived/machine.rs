@@ -10,7 +10,7 @@ use crate::import::route::Route;
 use crate::import::{ITEMS_MAX, Unread, limit};
 use crate::package::Millis;
 
-pub const UNWATCHED: &str = "pkgctl monitors only the interface that carries the address: add a health check that probes a host behind this interface";
+pub(crate) const UNWATCHED: &str = "pkgctl monitors only the interface that carries the address: add a health check that probes a host behind this interface";
 const ENTRIES_MAX: usize = 2 * ITEMS_MAX;
 
 #[derive(Debug, Default)]

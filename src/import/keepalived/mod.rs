@@ -29,7 +29,7 @@ use super::{ImportOptions, Source, Unread, limit};
 use crate::package::{Millis, NodeName};
 
 /// Top-level keywords that identify a keepalived file.
-pub const BLOCKS: &[&str] = &[
+pub(crate) const BLOCKS: &[&str] = &[
     "global_defs",
     "vrrp_instance",
     "vrrp_script",

@@ -68,7 +68,7 @@ pub fn read(
 }
 
 impl Notify {
-    pub fn started_unit(&self) -> Option<&str> {
+    pub(crate) fn started_unit(&self) -> Option<&str> {
         if self.state != State::Master || self.script.user.is_some() {
             return None;
         }
@@ -115,7 +115,7 @@ pub fn units<'m>(members: &[Member<'m>]) -> Option<Vec<&'m str>> {
 }
 
 /// Adds the resource that runs the scripts of all machines.
-pub fn add_hooks(members: &[Member<'_>], spec: &mut DraftSpec, imported: &mut Conversion) {
+pub(crate) fn add_hooks(members: &[Member<'_>], spec: &mut DraftSpec, imported: &mut Conversion) {
     let mut hooks = Vec::new();
     for (state, ..) in STATES {
         let own = |member: &Member<'_>| -> Vec<Hook> {

@@ -45,7 +45,7 @@ impl Script {
         Self { text: text.to_owned(), command, user }
     }
 
-    pub fn require_expanded(&self, at: (&str, usize), spec: &mut DraftSpec) {
+    pub(crate) fn require_expanded(&self, at: (&str, usize), spec: &mut DraftSpec) {
         if self.text.contains("${_") {
             let why = "pkgctl does not expand ${_NAME}: replace keepalived's predefined parameter in the command";
             spec.must_resolve(at, &self.text, why);

@@ -6,7 +6,7 @@ use super::expand::expand;
 use crate::import::{NESTING_MAX, Unread};
 
 /// The maximum number of distinct `@HOST` names in a file.
-pub const HOSTS_MAX: usize = 64;
+pub(crate) const HOSTS_MAX: usize = 64;
 
 /// A line, with the block that belongs to it. It records how many of its words the translation has consumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct Directive {
 
 impl Directive {
     /// Its first word.
-    pub fn keyword(&self) -> &str {
+    pub(crate) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
@@ -29,7 +29,7 @@ impl Directive {
     }
 
     /// Marks its first words as consumed.
-    pub fn consume(&self, words: usize) -> &Self {
+    pub(crate) fn consume(&self, words: usize) -> &Self {
         self.consumed.set(self.consumed.get().max(words.min(self.words.len())));
         self
     }

@@ -131,7 +131,7 @@ impl Tracked {
     }
 
     /// Compares two definitions, ignoring what may differ between nodes.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         *self
             == Self {
                 line: self.line,
@@ -142,7 +142,7 @@ impl Tracked {
     }
 
     /// The service that this tests, among those that are started only on the owner.
-    pub fn tested_service<'s>(&self, started: &[&'s str]) -> Option<&'s str> {
+    pub(crate) fn tested_service<'s>(&self, started: &[&'s str]) -> Option<&'s str> {
         if let Some(service) = self.service() {
             return started.iter().copied().find(|started| *started == service);
         }
@@ -218,7 +218,7 @@ impl Tracked {
 }
 
 /// Adds a placeholder for each check on every node. Returns the checks of the `started` units, which run only on the owner.
-pub fn translate<'s>(
+pub(crate) fn translate<'s>(
     members: &[Member<'_>],
     started: &[&'s str],
     spec: &mut DraftSpec,

@@ -48,7 +48,7 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    pub fn affects(&self, group: &Group<'_>) -> bool {
+    pub(crate) fn affects(&self, group: &Group<'_>) -> bool {
         self.within.as_ref().is_none_or(|name| group.name == *name || group.instances.iter().any(|it| it.name == *name))
     }
 }
@@ -293,7 +293,7 @@ impl Vocabulary {
 }
 
 /// Reports every line and word that the translation has not consumed, except for blockers, which are returned.
-pub fn report_unconsumed(file: &str, directives: &[Directive], imported: &mut Conversion) -> Vec<Blocker> {
+pub(crate) fn report_unconsumed(file: &str, directives: &[Directive], imported: &mut Conversion) -> Vec<Blocker> {
     let mut all = Vec::new();
     for directive in directives {
         let mut blockers = Vec::new();

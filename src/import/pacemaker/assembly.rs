@@ -11,7 +11,7 @@ use crate::import::command::is_active;
 use crate::import::draft::{Draft, DraftSpec, Part, sanitize_name, unique_name};
 use crate::import::route::Route;
 
-pub fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
+pub(crate) fn drafts(model: &Model<'_>, groups: &[Group]) -> Vec<Draft> {
     let mut names = BTreeSet::new();
     let mut drafts = Vec::new();
     for (index, group) in groups.iter().enumerate() {

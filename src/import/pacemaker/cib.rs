@@ -16,7 +16,7 @@ use crate::import::draft::{Conversion, DraftSpec, ImportOutcome, Note};
 pub type Element<'d> = Node<'d, 'd>;
 
 /// Elements that contain settings.
-pub const SETS: [&str; 4] = ["instance_attributes", "meta_attributes", "utilization", "cluster_property_set"];
+pub(crate) const SETS: [&str; 4] = ["instance_attributes", "meta_attributes", "utilization", "cluster_property_set"];
 /// This set of cluster properties overrides all others, whatever their scores.
 const BOOTSTRAP_OPTIONS: &str = "cib-bootstrap-options";
 
@@ -46,7 +46,7 @@ pub fn children<'d>(parent: Element<'d>, tag: &'static str) -> impl Iterator<Ite
 }
 
 /// Whether a set of settings applies only where its rule holds.
-pub fn is_conditional(set: Element<'_>) -> bool {
+pub(crate) fn is_conditional(set: Element<'_>) -> bool {
     children(set, "rule").next().is_some()
 }
 
@@ -115,12 +115,12 @@ impl<'d> Cib<'d> {
         self.covered.borrow_mut().insert(element.id().get());
     }
 
-    pub fn is_covered(&self, element: Element<'d>) -> bool {
+    pub(crate) fn is_covered(&self, element: Element<'d>) -> bool {
         self.covered.borrow().contains(&element.id().get())
     }
 
     /// None if the translation never looked at the element.
-    pub fn consumed(&self, element: Element<'d>) -> Option<BTreeSet<&'static str>> {
+    pub(crate) fn consumed(&self, element: Element<'d>) -> Option<BTreeSet<&'static str>> {
         self.consumed.borrow().get(&element.id().get()).cloned()
     }
 
@@ -138,7 +138,7 @@ impl<'d> Cib<'d> {
     }
 
     /// Like [`Self::settings`], with the sets whose rule holds. `holds` returns `None` for a rule that it cannot evaluate.
-    pub fn settings_where(
+    pub(crate) fn settings_where(
         &'d self,
         owners: impl IntoIterator<Item = Element<'d>>,
         tag: &'static str,
@@ -173,13 +173,13 @@ impl<'d> Cib<'d> {
     }
 
     /// Reports an element as not imported, with all its content.
-    pub fn omit(&self, element: Element<'d>, what: &str, why: impl Into<String>) {
+    pub(crate) fn omit(&self, element: Element<'d>, what: &str, why: impl Into<String>) {
         self.note(element, ImportOutcome::LeftOut, what, why);
         self.cover(element);
     }
 
     /// Reports a difference that makes `init` refuse the package of `resource`.
-    pub fn must_resolve(&self, resource: Element<'d>, element: Element<'d>, what: &str, why: &str) {
+    pub(crate) fn must_resolve(&self, resource: Element<'d>, element: Element<'d>, what: &str, why: &str) {
         let is_top = |one: &Element<'d>| one.parent().is_some_and(|parent| parent.has_tag_name("resources"));
         let top = resource.ancestors().find(is_top).unwrap_or(resource);
         let note = Note::new((self.file, self.line(element)), ImportOutcome::LeftOut, what, why);
@@ -187,19 +187,19 @@ impl<'d> Cib<'d> {
     }
 
     /// Reports a constraint that `resource` relies on as not imported.
-    pub fn omit_mandatory(&self, resource: Element<'d>, constraint: Element<'d>, why: &str) {
+    pub(crate) fn omit_mandatory(&self, resource: Element<'d>, constraint: Element<'d>, why: &str) {
         self.must_resolve(resource, constraint, id(constraint), why);
         self.cover(constraint);
     }
 
     /// Moves the unresolved differences of a top-level resource to its package.
-    pub fn move_unresolved(&self, top: Element<'d>, spec: &mut DraftSpec) {
+    pub(crate) fn move_unresolved(&self, top: Element<'d>, spec: &mut DraftSpec) {
         for note in self.unresolved.borrow_mut().remove(&top.id().get()).unwrap_or_default() {
             spec.must_resolve((self.file, note.line), &note.what, note.why);
         }
     }
 
-    pub fn no_effect(&self, element: Element<'d>, what: String) {
+    pub(crate) fn no_effect(&self, element: Element<'d>, what: String) {
         self.without_effect.borrow_mut().insert((self.line(element), what));
     }
 
@@ -279,7 +279,7 @@ impl<'d> Settings<'d> {
     }
 
     /// Consumes the settings that are passed on to an agent. `lrm://` stands for a secret that is not in the CIB.
-    pub fn passed_on(&self, is_passed: impl Fn(&str) -> bool) -> Vec<(&'d str, &'d str)> {
+    pub(crate) fn passed_on(&self, is_passed: impl Fn(&str) -> bool) -> Vec<(&'d str, &'d str)> {
         let names = self.names().into_iter().filter(|name| is_passed(name));
         names.filter_map(|name| Some((name, self.read(name, |value| (value != "lrm://").then_some(value))?))).collect()
     }

@@ -27,7 +27,7 @@ pub struct Group {
 
 impl Group {
     /// Its units and its clones.
-    pub fn all_units(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn all_units(&self) -> impl Iterator<Item = usize> {
         self.units.iter().copied().chain(self.clones.iter().map(|(clone, _)| *clone))
     }
 }

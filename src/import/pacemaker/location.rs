@@ -15,13 +15,13 @@ use super::values::{INFINITY, Role, add_scores, parse_bool, role, score};
 type Scores = Vec<Option<i64>>;
 
 /// A rule that keeps resources on nodes that reach some addresses.
-pub struct PingRule<'d> {
+pub(crate) struct PingRule<'d> {
     pub constraint: Element<'d>,
     pub resource: Span,
     pub addresses: Vec<&'d str>,
 }
 
-pub struct Locations<'d> {
+pub(crate) struct Locations<'d> {
     /// By the bounds of the resource's span, and whether the score is only for its promotion.
     scores: BTreeMap<(usize, usize, bool), Scores>,
     /// Whether a resource runs only where a constraint gives it a score.
@@ -142,18 +142,18 @@ impl<'d> Locations<'d> {
     }
 
     /// Whether it allows the member there at least as an unpromoted copy.
-    pub fn allows_copy(&self, member: usize, node: usize) -> bool {
+    pub(crate) fn allows_copy(&self, member: usize, node: usize) -> bool {
         self.may_allow(member, node) && self.of(member, node).all(|(score, for_promotion)| score >= 0 || for_promotion)
     }
 
     /// Whether it does so if the preferences of other resources outweigh negative scores.
-    pub fn may_allow(&self, member: usize, node: usize) -> bool {
+    pub(crate) fn may_allow(&self, member: usize, node: usize) -> bool {
         let scores = || self.of(member, node).filter(|(_, for_promotion)| !for_promotion);
         scores().all(|(score, _)| score > -INFINITY) && (!self.is_opt_in || scores().next().is_some())
     }
 
     /// The scores that the resources starting at a member give a node.
-    pub fn preferences(&self, member: usize, node: usize) -> impl Iterator<Item = i64> {
+    pub(crate) fn preferences(&self, member: usize, node: usize) -> impl Iterator<Item = i64> {
         self.scores.range((member, 0, false)..(member + 1, 0, false)).filter_map(move |(_, scores)| scores[node])
     }
 }

@@ -30,7 +30,7 @@ pub fn device(given: &str) -> String {
 }
 
 /// The name of a volume group that may be given as its directory.
-pub fn volume_group(given: &str) -> String {
+pub(crate) fn volume_group(given: &str) -> String {
     path(given).trim_start_matches("/dev/").to_owned()
 }
 

@@ -124,21 +124,21 @@ const SAME: &[(&str, &str)] = &[
 ];
 
 /// The consequence of not importing a setting, with its explanation.
-pub enum Omission {
+pub(crate) enum Omission {
     NoEffect,
     LeftOut(&'static str),
     Differs(&'static str),
     MustResolve(&'static str),
 }
 
-pub const NO_EQUIVALENT: &str = "pkgctl has no equivalent";
-pub const ACCESS_CONTROL: &str = "give remote users a role with `pkgctl cluster role`";
+pub(crate) const NO_EQUIVALENT: &str = "pkgctl has no equivalent";
+pub(crate) const ACCESS_CONTROL: &str = "give remote users a role with `pkgctl cluster role`";
 
-pub fn former_name(name: &str) -> Option<&'static str> {
+pub(crate) fn former_name(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(current, _)| *current == name).map(|(_, former)| *former)
 }
 
-pub fn classify(name: &str, value: &str) -> Omission {
+pub(crate) fn classify(name: &str, value: &str) -> Omission {
     use Omission::{Differs, LeftOut, MustResolve, NoEffect};
     let name = RENAMED.iter().find(|(_, former)| *former == name).map_or(name, |(current, _)| current);
     let is_same = SAME.iter().any(|(known, usual)| *known == name && is_equal(usual, value));

@@ -13,7 +13,7 @@ use crate::import::draft::{Draft, ImportOutcome};
 
 const PRIORITY_MAX: i64 = crate::package::constraints::PRIORITY_MAX as i64;
 
-pub fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
+pub(crate) fn add_keys(model: &Model<'_>, groups: &[Group], drafts: &mut [Draft]) {
     let known = |name| ["default", "utilization", "balanced", "minimal"].into_iter().find(|known| *known == name);
     let strategy = model.cluster.properties.read("placement-strategy", known).unwrap_or("default");
     let names: Vec<String> = drafts.iter().map(|draft| draft.name.clone()).collect();

@@ -77,11 +77,11 @@ impl<'d> Primitive<'d> {
     }
 
     /// Reports one of its settings as a difference that must be resolved.
-    pub fn must_resolve(&self, setting: &str, why: &str) {
+    pub(crate) fn must_resolve(&self, setting: &str, why: &str) {
         self.cib.must_resolve(self.element, self.element, &format!("{} {setting}", self.name()), why);
     }
 
-    pub fn omit(&self, why: &str) -> Outcome<'d> {
+    pub(crate) fn omit(&self, why: &str) -> Outcome<'d> {
         let owner = if self.provider.is_empty() { self.class } else { self.provider };
         self.cib.omit(self.element, &format!("{} ({owner}:{})", self.name(), self.agent), why);
         if NEEDLESS.contains(&self.agent) { Outcome::Needless } else { Outcome::Missing }
@@ -105,7 +105,7 @@ impl<'d> Primitive<'d> {
     }
 
     /// An `ocf` resource with the same parameters.
-    pub fn as_agent(&self) -> Part {
+    pub(crate) fn as_agent(&self) -> Part {
         let parameters = self.parameters.passed_on(|_| true);
         if let Some((name, _)) =
             parameters.iter().find(|(name, value)| name.contains("monitor") && lists_processes(value))
@@ -124,7 +124,7 @@ impl<'d> Primitive<'d> {
     }
 }
 
-pub fn translate<'d>(primitive: &Primitive<'d>, shape: Shape, options: &ImportOptions) -> Outcome<'d> {
+pub(crate) fn translate<'d>(primitive: &Primitive<'d>, shape: Shape, options: &ImportOptions) -> Outcome<'d> {
     let name = primitive.name();
     let parameters = &primitive.parameters;
     let is_standard = matches!(primitive.provider, "heartbeat" | "pacemaker");

@@ -8,7 +8,7 @@ use crate::import::draft::Part;
 /// Agents that coordinate their copies through Pacemaker's node attributes.
 const NEED_ATTRIBUTES: [&str; 6] = ["db2", "mysql", "mariadb", "SAPHana", "SAPHanaController", "ag"];
 
-pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
+pub(crate) fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
     let part = match (primitive.class, primitive.agent) {
         ("ocf", "drbd") if matches!(primitive.provider, "linbit" | "heartbeat") => {
             primitive.parameters.accept("drbdconf", &["/etc/drbd.conf"]);

@@ -15,7 +15,7 @@ use crate::import::route::Route;
 use crate::import::{ITEMS_MAX, ImportOptions, Unread};
 
 /// Without a constraint, kinds start in this order, and before all others.
-pub const STORAGE: [&str; 5] = ["drbd", "volume_group", "filesystem", "network_mount", "bind_mount"];
+pub(crate) const STORAGE: [&str; 5] = ["drbd", "volume_group", "filesystem", "network_mount", "bind_mount"];
 
 /// Consecutive members: a primitive, group or clone.
 pub type Span = Range<usize>;
@@ -64,20 +64,20 @@ impl Member<'_> {
         matches!(self.outcome, Outcome::Part(_) | Outcome::Route(_) | Outcome::Source(_) | Outcome::Missing)
     }
 
-    pub fn is_service(&self) -> bool {
+    pub(crate) fn is_service(&self) -> bool {
         matches!(self.kind(), Some("script" | "ocf" | "systemd" | "postgresql" | "redis"))
     }
 
-    pub fn is_address(&self) -> bool {
+    pub(crate) fn is_address(&self) -> bool {
         self.kind() == Some("ip")
     }
 
-    pub fn is_storage(&self) -> bool {
+    pub(crate) fn is_storage(&self) -> bool {
         self.kind().is_some_and(|kind| STORAGE.contains(&kind))
     }
 
     /// Whether its failure may move the resources that it follows.
-    pub fn is_critical(&self) -> bool {
+    pub(crate) fn is_critical(&self) -> bool {
         self.meta.read("critical", parse_bool) != Some(false)
     }
 
@@ -198,15 +198,15 @@ impl<'d> Resources<'d> {
         Some(spans.into_iter().filter(|span| !span.is_empty()).collect())
     }
 
-    pub fn unit_of(&self, span: &Span) -> usize {
+    pub(crate) fn unit_of(&self, span: &Span) -> usize {
         self.members[span.start].unit
     }
 
-    pub fn element_of(&self, span: &Span) -> Element<'d> {
+    pub(crate) fn element_of(&self, span: &Span) -> Element<'d> {
         self.members[span.start].element
     }
 
-    pub fn shape_of(&self, span: &Span) -> Shape {
+    pub(crate) fn shape_of(&self, span: &Span) -> Shape {
         self.units[self.unit_of(span)].shape
     }
 

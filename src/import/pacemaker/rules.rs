@@ -67,7 +67,7 @@ fn compare<'d>(cib: &Cib<'d>, expression: Element<'d>, actual: Option<&str>) -> 
 }
 
 /// The one attribute that a rule tests, if the rule prefers nodes on which that is positive.
-pub fn prefers_positive<'d>(rule: Element<'d>, score: Option<i64>) -> Option<&'d str> {
+pub(crate) fn prefers_positive<'d>(rule: Element<'d>, score: Option<i64>) -> Option<&'d str> {
     let operations: &[&str] = match score {
         Some(..0) => &["not_defined", "lt", "lte"],
         Some(0..) | None => &["defined", "gt", "gte"],

@@ -20,11 +20,11 @@ pub struct Source {
 }
 
 impl Source {
-    pub const UNSUPPORTED: &str = "only the main routing table and an address of the same package are supported: put it in \
+    pub(crate) const UNSUPPORTED: &str = "only the main routing table and an address of the same package are supported: put it in \
          the group of its IPaddr2 and import again, or add `source_for` to that address";
 
     /// False if none of the parts has the address.
-    pub fn add_to(&self, parts: &mut [Part]) -> bool {
+    pub(crate) fn add_to(&self, parts: &mut [Part]) -> bool {
         let address = |part: &Part| Some(part.text("address")?.parse::<IpNet>().ok()?.addr());
         let Some(part) = parts.iter_mut().find(|part| address(part) == Some(self.address)) else { return false };
         let destination = Value::from(self.destination.to_string());
@@ -37,7 +37,7 @@ impl Source {
     }
 }
 
-pub fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
+pub(crate) fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
     let Some(source) = read(primitive) else { return primitive.omit(Source::UNSUPPORTED) };
     if source.destination.prefix_len() == 0 {
         primitive.must_resolve("sets the source of the default route", DEFAULT_ROUTE);

@@ -5,7 +5,7 @@ use crate::package::Millis;
 /// The score that means "must"; its negative means "must not".
 pub const INFINITY: i64 = 1_000_000;
 
-pub fn parse_bool(text: &str) -> Option<bool> {
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" | "1" => Some(true),
         "false" | "no" | "n" | "off" | "0" => Some(false),
@@ -26,7 +26,7 @@ pub fn score(text: &str) -> Option<i64> {
 }
 
 /// A ban outweighs everything, even INFINITY.
-pub fn add_scores(one: i64, other: i64) -> i64 {
+pub(crate) fn add_scores(one: i64, other: i64) -> i64 {
     match (one.min(other), one.max(other)) {
         (least, _) if least <= -INFINITY => -INFINITY,
         (_, most) if most >= INFINITY => INFINITY,

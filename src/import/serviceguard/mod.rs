@@ -18,7 +18,7 @@ use crate::package::secret::is_secret_name;
 const LINES_MAX: usize = 5000;
 
 /// Whether a word is the `package_name` keyword, which identifies a Serviceguard file.
-pub fn names_package(word: &str) -> bool {
+pub(crate) fn names_package(word: &str) -> bool {
     word.eq_ignore_ascii_case("package_name")
 }
 

@@ -92,7 +92,7 @@ impl Address {
     }
 
     /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
-    pub fn start_again(&mut self, until: Until, waiter: Waiter) -> Option<OperationOutcome> {
+    pub(crate) fn start_again(&mut self, until: Until, waiter: Waiter) -> Option<OperationOutcome> {
         match (self.phase, until) {
             (Phase::Up, Until::Set | Until::Up) | (Phase::Set, Until::Set) => Some(OperationOutcome::Ok),
             (Phase::Starting, Until::Set | Until::Up) | (Phase::Set, Until::Up) => {
@@ -242,7 +242,7 @@ impl Address {
         }
     }
 
-    pub fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         match self.phase {
             Phase::Starting | Phase::Set => true,
             Phase::Up | Phase::Stopping | Phase::Stuck { .. } => false,
@@ -251,7 +251,7 @@ impl Address {
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it.
-    pub fn running_kind(&self) -> Option<RunningKind> {
+    pub(crate) fn running_kind(&self) -> Option<RunningKind> {
         (!self.is_starting()).then(|| RunningKind::Ip(self.ip.clone()))
     }
 }

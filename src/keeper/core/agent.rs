@@ -10,7 +10,7 @@ use crate::keeper_protocol::{Configuration, FromKeeper, Hosts, OLDEST_VERSION, T
 use crate::package::Millis;
 
 #[derive(Clone, Debug)]
-pub struct AgentHealth {
+pub(crate) struct AgentHealth {
     /// The time of the last `Alive` message, or of the keeper's start if there has been none.
     last_alive: HolderTime,
     /// Renewals have stopped because the agent is unresponsive.

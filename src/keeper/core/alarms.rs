@@ -7,7 +7,7 @@ use crate::keeper_protocol::Place;
 
 /// At most one timer per resource.
 #[derive(Clone, Debug, Default)]
-pub struct Alarms {
+pub(crate) struct Alarms {
     by_time: BTreeSet<(HolderTime, Place)>,
     by_place: BTreeMap<Place, HolderTime>,
 }
@@ -33,7 +33,7 @@ impl Alarms {
     }
 
     /// Removes the expired timers and returns their resources.
-    pub fn take_due(&mut self, now: HolderTime) -> Vec<Place> {
+    pub(crate) fn take_due(&mut self, now: HolderTime) -> Vec<Place> {
         let mut due = Vec::new();
         while self.next().is_some_and(|at| at <= now)
             && let Some((_, place)) = self.by_time.pop_first()

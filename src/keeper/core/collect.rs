@@ -15,7 +15,7 @@ use crate::package::Millis;
 
 /// The expiries in progress.
 #[derive(Clone, Debug, Default)]
-pub struct Collections(BTreeMap<SessionId, Collection>);
+pub(crate) struct Collections(BTreeMap<SessionId, Collection>);
 
 #[derive(Clone, Debug)]
 struct Collection {
@@ -57,7 +57,7 @@ impl Collections {
         Ok(())
     }
 
-    pub fn abandon(&mut self, session: SessionId) {
+    pub(crate) fn abandon(&mut self, session: SessionId) {
         self.0.remove(&session);
     }
 

@@ -8,7 +8,7 @@ use crate::engine::HolderTime;
 use crate::keeper_protocol::{Place, Running};
 
 #[derive(Clone, Debug, Default)]
-pub struct Holdings {
+pub(crate) struct Holdings {
     pub leased: Inventory,
     pub unleased: Inventory,
 }
@@ -40,7 +40,7 @@ impl Holdings {
     }
 
     /// Lists the resources for a newly attached agent.
-    pub fn hand_over(&mut self) -> Vec<Running> {
+    pub(crate) fn hand_over(&mut self) -> Vec<Running> {
         let mut running = self.leased.hand_over();
         running.append(&mut self.unleased.hand_over());
         running
@@ -48,7 +48,7 @@ impl Holdings {
 
     /// Stops all resources gracefully. Leased ones go first, because their clients rely on the others. Call again
     /// whenever a resource has stopped. Returns true once none is left.
-    pub fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) -> bool {
+    pub(crate) fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) -> bool {
         self.leased.tear_down(why, now, out);
         if self.leased.is_empty() {
             self.unleased.tear_down(why, now, out);

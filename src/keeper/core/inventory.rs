@@ -72,7 +72,7 @@ impl Inventory {
     }
 
     /// Starts a program (idempotent). The caller has checked that the start is permitted.
-    pub fn start_program(&mut self, place: Place, program: ProgramSpec, waiter: Waiter, out: &mut Outbox) {
+    pub(crate) fn start_program(&mut self, place: Place, program: ProgramSpec, waiter: Waiter, out: &mut Outbox) {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Program(program) => program.start_again(waiter),
@@ -89,13 +89,13 @@ impl Inventory {
     }
 
     /// Whether a program is running at `place` and has not been asked to stop.
-    pub fn has_program(&mut self, place: &Place) -> bool {
+    pub(crate) fn has_program(&mut self, place: &Place) -> bool {
         let item = self.items.at(place);
         item.is_some_and(|item| matches!(&item.body, Body::Program(program) if program.is_up()))
     }
 
     /// Takes over an address (idempotent). The caller has checked that the start is permitted.
-    pub fn start_address(
+    pub(crate) fn start_address(
         &mut self,
         place: Place,
         ip: IpResource,
@@ -124,7 +124,7 @@ impl Inventory {
     }
 
     /// Acquires a LUN or mounts a filesystem (idempotent). The caller has checked that the start is permitted.
-    pub fn start_storage(&mut self, place: Place, task: Task, waiter: Waiter, out: &mut Outbox) {
+    pub(crate) fn start_storage(&mut self, place: Place, task: Task, waiter: Waiter, out: &mut Outbox) {
         if let Some(here) = self.occupied(&place) {
             let answer = match &mut here.body {
                 Body::Storage(storage) => storage.start_again(waiter),
@@ -141,7 +141,7 @@ impl Inventory {
     }
 
     /// Begins queued starts, up to the concurrency limit. Their processes are killed at `deadline`, if there is one.
-    pub fn begin_starts(&mut self, deadline: Option<HolderTime>, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn begin_starts(&mut self, deadline: Option<HolderTime>, now: HolderTime, out: &mut Outbox) {
         while self.start_limiter.has_room(now)
             && let Some((place, start)) = self.waiting.pop_front()
         {
@@ -260,7 +260,7 @@ impl Inventory {
     }
 
     /// Stops a program gracefully. Succeeds if the program is absent.
-    pub fn stop_program(
+    pub(crate) fn stop_program(
         &mut self,
         place: &Place,
         signal: i32,
@@ -283,7 +283,7 @@ impl Inventory {
     }
 
     /// Removes an address. Succeeds if the address is absent.
-    pub fn stop_address(&mut self, place: &Place, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn stop_address(&mut self, place: &Place, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
             Body::Address(address) => address.stop(place, waiter, out),
@@ -293,7 +293,14 @@ impl Inventory {
     }
 
     /// Unmounts or releases storage. Succeeds if the storage is absent.
-    pub fn stop_storage(&mut self, place: &Place, within: Millis, waiter: Waiter, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn stop_storage(
+        &mut self,
+        place: &Place,
+        within: Millis,
+        waiter: Waiter,
+        now: HolderTime,
+        out: &mut Outbox,
+    ) {
         let Some(item) = self.stoppable(place, waiter, out) else { return };
         let answer = match &mut item.body {
             Body::Storage(storage) => storage.stop(place, within, Requester::Agent(waiter), now, out),
@@ -339,7 +346,7 @@ impl Inventory {
     }
 
     /// Whether any resource of the package is still active.
-    pub fn has_any_of(&self, package: &PackageName) -> bool {
+    pub(crate) fn has_any_of(&self, package: &PackageName) -> bool {
         self.items.of(package).any(|item| !item.is_gone())
     }
 
@@ -349,7 +356,7 @@ impl Inventory {
     }
 
     /// Describes the resources that are still active.
-    pub fn describe_active(&self) -> Option<String> {
+    pub(crate) fn describe_active(&self) -> Option<String> {
         let mut left = self.items.iter().filter(|item| !item.is_gone());
         let first = left.next()?;
         let what = match &first.body {
@@ -365,11 +372,17 @@ impl Inventory {
     }
 
     /// Discards the unreported exits of a released package.
-    pub fn discard_exits(&mut self, package: &PackageName) {
+    pub(crate) fn discard_exits(&mut self, package: &PackageName) {
         self.items.retain_of(package, |item| !item.is_gone());
     }
 
-    pub fn program_event(&mut self, place: &Place, event: ProgramEvent, deadline_passed: bool, out: &mut Outbox) {
+    pub(crate) fn program_event(
+        &mut self,
+        place: &Place,
+        event: ProgramEvent,
+        deadline_passed: bool,
+        out: &mut Outbox,
+    ) {
         self.start_limiter.leave(place);
         let Some(item) = self.items.at(place) else { return };
         let Body::Program(program) = &mut item.body else { return };
@@ -392,7 +405,7 @@ impl Inventory {
         self.remove(place);
     }
 
-    pub fn address_event(&mut self, place: &Place, event: AddressEvent, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn address_event(&mut self, place: &Place, event: AddressEvent, now: HolderTime, out: &mut Outbox) {
         self.start_limiter.leave(place);
         let Some(item) = self.items.at(place) else { return };
         let Body::Address(address) = &mut item.body else { return };
@@ -401,7 +414,7 @@ impl Inventory {
     }
 
     /// Handles the result of a storage operation, or the loss of the storage.
-    pub fn storage_event(&mut self, place: &Place, event: StorageEvent, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn storage_event(&mut self, place: &Place, event: StorageEvent, now: HolderTime, out: &mut Outbox) {
         if let StorageEvent::Lost { why } = &event {
             return self.lose(place, why, out);
         }
@@ -443,12 +456,12 @@ impl Inventory {
     }
 
     /// The additional time that the kernel needs to kill all programs instead of one (rule 22).
-    pub fn extra_kill_time(&self) -> Duration {
+    pub(crate) fn extra_kill_time(&self) -> Duration {
         Duration::from_millis((self.items.programs() / ENDED_PER_MS) as u64)
     }
 
     /// Whether any leash or storage helper is subject to the deadline.
-    pub fn has_armed(&self) -> bool {
+    pub(crate) fn has_armed(&self) -> bool {
         self.items.iter().any(|item| match &item.body {
             Body::Program(program) => program.is_armed(),
             Body::Storage(storage) => storage.is_armed(),
@@ -458,7 +471,7 @@ impl Inventory {
 
     /// Kills leashes and starting storage helpers after the deadline, as a backstop for the kernel's timers. The guard
     /// blocks addresses independently.
-    pub fn lapse_programs(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn lapse_programs(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let changed = update_each(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Storage(storage) if storage.is_armed() => storage.lapse(&item.place, why, out),
@@ -469,7 +482,7 @@ impl Inventory {
     }
 
     /// Terminates all resources immediately because the session has ended.
-    pub fn lapse_all(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn lapse_all(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let changed = update_each(self.items.iter_mut(), |item| match &mut item.body {
             Body::Program(program) => program.lapse(&item.place, why, out),
             Body::Address(address) => address.give_up(&item.place, why, out),
@@ -481,7 +494,7 @@ impl Inventory {
     }
 
     /// Gracefully stops the most recently started resource of each package. Call again whenever a resource has stopped.
-    pub fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
+    pub(crate) fn tear_down(&mut self, why: &str, now: HolderTime, out: &mut Outbox) {
         let (grace, requester) = (Millis::from(TEARDOWN_GRACE), Requester::Keeper { why });
         let changed = update_each(self.items.last_of_each(), |item| match &mut item.body {
             Body::Program(program) if program.is_wanted() => {
@@ -521,7 +534,7 @@ impl Inventory {
     }
 
     /// Lists the resources for a newly attached agent. Unreported exits are included and then discarded.
-    pub fn hand_over(&mut self) -> Vec<Running> {
+    pub(crate) fn hand_over(&mut self) -> Vec<Running> {
         let changed = update_each(self.items.iter_mut(), |item| match &mut item.body {
             Body::Address(address) => address.take_over_removal(),
             Body::Program(_) | Body::Storage(_) => {}

@@ -12,7 +12,7 @@ use crate::package::kind::IpOptions;
 use crate::package::{PackageName, ResourceName};
 
 #[derive(Clone, Debug, Default)]
-pub struct Items {
+pub(crate) struct Items {
     all: BTreeMap<PackageName, BTreeMap<ResourceName, ResourceItem>>,
     count: usize,
     /// The number of items that are programs.
@@ -67,7 +67,7 @@ impl Items {
     }
 
     /// Removes the package's items for which `keep` returns false.
-    pub fn retain_of(&mut self, package: &PackageName, mut keep: impl FnMut(&ResourceItem) -> bool) {
+    pub(crate) fn retain_of(&mut self, package: &PackageName, mut keep: impl FnMut(&ResourceItem) -> bool) {
         let Some(of) = self.all.get_mut(package) else { return };
         let programs = |of: &BTreeMap<_, ResourceItem>| of.values().filter(|item| item.is_program()).count();
         let before = of.len();
@@ -96,12 +96,12 @@ impl Items {
 
     /// The number of the package's most recently started active item, excluding addresses, which do not depend on
     /// storage.
-    pub fn last_on_storage(&self, package: &PackageName) -> Option<u64> {
+    pub(crate) fn last_on_storage(&self, package: &PackageName) -> Option<u64> {
         last(self.of(package).filter(|item| !matches!(item.body, Body::Address(_))))
     }
 
     /// The most recently started active item of each package.
-    pub fn last_of_each(&mut self) -> impl Iterator<Item = &mut ResourceItem> {
+    pub(crate) fn last_of_each(&mut self) -> impl Iterator<Item = &mut ResourceItem> {
         self.all.values_mut().filter_map(|of| {
             let number = last(of.values())?;
             of.values_mut().find(|item| item.number == number)
@@ -132,7 +132,7 @@ impl ResourceItem {
     }
 
     /// Whether the item only records an unreported exit.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         match &self.body {
             Body::Program(program) => program.is_gone(),
             Body::Address(_) | Body::Storage(_) => false,
@@ -140,7 +140,7 @@ impl ResourceItem {
     }
 
     /// Whether the start is queued or in progress.
-    pub fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         match &self.body {
             Body::Program(program) => program.is_starting(),
             Body::Address(address) => address.is_starting(),
@@ -149,7 +149,7 @@ impl ResourceItem {
     }
 
     /// Whether this is storage to be released once its dependents are gone.
-    pub fn awaits_dependents(&self) -> bool {
+    pub(crate) fn awaits_dependents(&self) -> bool {
         match &self.body {
             Body::Storage(storage) => storage.awaits_dependents(),
             Body::Program(_) | Body::Address(_) => false,
@@ -180,7 +180,7 @@ impl From<UpItem> for ResourceItem {
 
 impl Body {
     /// The kind of resource, for messages.
-    pub fn kind_name(&self) -> &'static str {
+    pub(crate) fn kind_name(&self) -> &'static str {
         match self {
             Body::Program(_) => "a program",
             Body::Address(_) => "an address",

@@ -21,7 +21,7 @@ impl Outbox {
     }
 
     /// Sends a frame to the agent, or drops it if none is attached.
-    pub fn send_to_agent(&mut self, frame: FromKeeper) {
+    pub(crate) fn send_to_agent(&mut self, frame: FromKeeper) {
         if self.attached {
             self.effects.push(Effect::Tell(frame));
         }
@@ -40,7 +40,7 @@ impl Outbox {
         }
     }
 
-    pub fn answer_all(&mut self, waiters: Vec<Waiter>, outcome: &OperationOutcome) {
+    pub(crate) fn answer_all(&mut self, waiters: Vec<Waiter>, outcome: &OperationOutcome) {
         for waiter in waiters {
             self.answer(waiter, outcome.clone());
         }
@@ -51,7 +51,7 @@ impl Outbox {
         self.attached && waiter.connection == self.connection
     }
 
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.attached
     }
 
@@ -61,7 +61,7 @@ impl Outbox {
     }
 
     /// Records a connect or disconnect. Operations of earlier connections are no longer answered.
-    pub fn next_connection(&mut self) {
+    pub(crate) fn next_connection(&mut self) {
         self.connection += 1;
         self.attached = false;
     }

@@ -17,7 +17,7 @@ use crate::keeper_protocol::{Ceiling, LeaseView};
 use crate::package::Millis;
 
 #[derive(Clone, Debug, Default)]
-pub struct OwnSession {
+pub(crate) struct OwnSession {
     stage: Stage,
     /// Sessions up to this one have ended and are never held again.
     ended: SessionId,
@@ -102,7 +102,7 @@ impl OwnSession {
     }
 
     /// The session held, for [`OwnSession::resume`].
-    pub fn held_session(&self) -> Option<HeldSession> {
+    pub(crate) fn held_session(&self) -> Option<HeldSession> {
         let Stage::Held(held) = &self.stage else { return None };
         let holder = &held.holder;
         let (session, ttl, until) = (holder.session(), holder.ttl(), holder.granted());
@@ -115,7 +115,7 @@ impl OwnSession {
     }
 
     /// Accepts an order about the extension. Returns the current report, which a restarted agent has not seen.
-    pub fn receive_order(&mut self, order: Order) -> Option<Report> {
+    pub(crate) fn receive_order(&mut self, order: Order) -> Option<Report> {
         let Stage::Held(held) = &mut self.stage else { return None };
         held.holder.receive_order(order);
         held.holder.extension().report()
@@ -159,7 +159,7 @@ impl OwnSession {
     }
 
     /// Switches to the `wanted` ttl, as far as the log allows (rule 4a). [`Self::view`] reports the resulting ceiling.
-    pub fn set_ttl(&mut self, wanted: Millis, renew_every: Duration, knowledge: &Knowledge, now: HolderTime) {
+    pub(crate) fn set_ttl(&mut self, wanted: Millis, renew_every: Duration, knowledge: &Knowledge, now: HolderTime) {
         let Stage::Held(held) = &mut self.stage else { return };
         let known = knowledge.sessions.get(&held.holder.session());
         if let Some(known) = known.filter(|known| known.timed > held.ceiling.timed) {
@@ -177,7 +177,7 @@ impl OwnSession {
 
     /// The reason why the session must end now, if the log has terminated it or its lease has expired (rule 8a).
     /// `expiry_cause` explains why the lease was not renewed.
-    pub fn reason_to_end(&self, knowledge: &Knowledge, expiry_cause: &str, now: HolderTime) -> Option<String> {
+    pub(crate) fn reason_to_end(&self, knowledge: &Knowledge, expiry_cause: &str, now: HolderTime) -> Option<String> {
         let Stage::Held(held) = &self.stage else { return None };
         let session = held.holder.session();
         let lapsed = || Some(format!("the node's lease expired: {expiry_cause}"));
@@ -230,14 +230,14 @@ impl OwnSession {
     }
 
     /// Marks a terminating session as over once its resources are gone. Returns whether the stage changed.
-    pub fn mark_over(&mut self) -> bool {
+    pub(crate) fn mark_over(&mut self) -> bool {
         let Stage::Terminating(session) = self.stage else { return false };
         self.stage = Stage::Over(session);
         true
     }
 
     /// Whether the session has ended but still has resources.
-    pub fn is_terminating(&self) -> bool {
+    pub(crate) fn is_terminating(&self) -> bool {
         matches!(self.stage, Stage::Terminating(_))
     }
 
@@ -263,7 +263,7 @@ impl OwnSession {
     }
 
     /// The expiry time last passed to the leashes and the guard.
-    pub fn propagated_until(&self) -> Option<HolderTime> {
+    pub(crate) fn propagated_until(&self) -> Option<HolderTime> {
         match &self.stage {
             Stage::Held(held) => held.propagated_until,
             Stage::Before | Stage::Terminating(_) | Stage::Over(_) => None,
@@ -271,7 +271,7 @@ impl OwnSession {
     }
 
     /// See [`Holder::renewed_at`].
-    pub fn renewed_at(&self) -> Option<HolderTime> {
+    pub(crate) fn renewed_at(&self) -> Option<HolderTime> {
         if let Stage::Held(held) = &self.stage { held.holder.renewed_at() } else { None }
     }
 

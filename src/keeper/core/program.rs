@@ -112,7 +112,7 @@ impl Program {
     }
 
     /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
-    pub fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
+    pub(crate) fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
         match self.phase {
             Phase::Starting if self.starts.len() < WAITERS_MAX => {
                 self.starts.push(waiter);
@@ -239,7 +239,7 @@ impl Program {
     }
 
     /// Retains the exit status for the next agent.
-    pub fn keep_unreported(&mut self, exit: Exit) {
+    pub(crate) fn keep_unreported(&mut self, exit: Exit) {
         self.exit = Some(exit);
         self.phase = Phase::Unreported { pid: self.pid() };
     }
@@ -270,7 +270,7 @@ impl Program {
     }
 
     /// Whether only an unreported exit status remains.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         matches!(self.phase, Phase::Unreported { .. })
     }
 
@@ -279,18 +279,18 @@ impl Program {
         matches!(self.phase, Phase::Starting | Phase::Up { .. })
     }
 
-    pub fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         self.phase == Phase::Starting
     }
 
     /// Whether the leash is still subject to the deadline.
-    pub fn is_armed(&self) -> bool {
+    pub(crate) fn is_armed(&self) -> bool {
         matches!(self.phase, Phase::Starting | Phase::Up { .. } | Phase::Signalled { .. })
     }
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it.
-    pub fn running_kind(&self) -> Option<RunningKind> {
+    pub(crate) fn running_kind(&self) -> Option<RunningKind> {
         let exited = self.exit.filter(|_| self.is_gone());
         (self.phase != Phase::Starting).then_some(RunningKind::Program { pid: self.pid(), exited })
     }

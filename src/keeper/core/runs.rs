@@ -13,7 +13,7 @@ const RUNS_MAX: usize = 1024;
 
 /// The commands in progress.
 #[derive(Clone, Debug, Default)]
-pub struct Runs {
+pub(crate) struct Runs {
     all: BTreeMap<u64, Run>,
     last: u64,
 }
@@ -84,7 +84,7 @@ impl Runs {
     }
 
     /// Returns the effects that kill timed-out commands.
-    pub fn overdue(&mut self, now: HolderTime) -> Vec<Effect> {
+    pub(crate) fn overdue(&mut self, now: HolderTime) -> Vec<Effect> {
         let overdue = self.all.iter_mut().filter(|(_, run)| run.ends_at <= now && !run.is_killed);
         overdue
             .map(|(number, run)| {

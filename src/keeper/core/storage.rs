@@ -93,7 +93,7 @@ impl Storage {
     }
 
     /// Handles a repeated start. Returns the outcome, or `None` if the request joins the start in progress.
-    pub fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
+    pub(crate) fn start_again(&mut self, waiter: Waiter) -> Option<OperationOutcome> {
         match self.phase {
             Phase::Up => Some(OperationOutcome::Ok),
             Phase::Starting if self.starts.len() >= WAITERS_MAX => Some(OperationOutcome::Refused {
@@ -278,12 +278,12 @@ impl Storage {
     }
 
     /// Whether a helper is subject to the lease deadline.
-    pub fn is_armed(&self) -> bool {
+    pub(crate) fn is_armed(&self) -> bool {
         self.phase == Phase::Starting
     }
 
     /// Whether the storage is to be released once its dependents are gone.
-    pub fn awaits_dependents(&self) -> bool {
+    pub(crate) fn awaits_dependents(&self) -> bool {
         self.phase == Phase::AwaitingDependents
     }
 
@@ -294,7 +294,7 @@ impl Storage {
 
     /// The entry for the `Welcome` message. A start in progress is omitted: the agent repeats the start and thereby
     /// joins it. Stopping storage is omitted because no program may start on it.
-    pub fn running_kind(&self) -> Option<RunningKind> {
+    pub(crate) fn running_kind(&self) -> Option<RunningKind> {
         (self.phase == Phase::Up).then(|| RunningKind::Storage(self.task.storage()))
     }
 }

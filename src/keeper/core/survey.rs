@@ -11,7 +11,7 @@ use crate::keeper_protocol::OperationOutcome;
 
 /// The surveys in progress, keyed by the nonce of their queries.
 #[derive(Clone, Debug, Default)]
-pub struct Surveys {
+pub(crate) struct Surveys {
     in_progress: BTreeMap<Nonce, Survey>,
     last_nonce: u64,
 }
@@ -84,7 +84,7 @@ impl Surveys {
     }
 
     /// Records a reply to `AskSet`.
-    pub fn knows_set(&mut self, nonce: Nonce, from: NodeId, set: Option<SetId>) {
+    pub(crate) fn knows_set(&mut self, nonce: Nonce, from: NodeId, set: Option<SetId>) {
         self.answer(nonce, from, |answers| match answers {
             Answers::Sets(sets) => sets.insert(from, set).is_none(),
             Answers::Reached(_) => false,

@@ -74,7 +74,7 @@ impl Voter {
 
     /// The unresponsive sessions and the time since each last renewed. The original notices may have gone to an earlier
     /// agent.
-    pub fn unresponsive_sessions(&self, now: VoterTime) -> Vec<(SessionId, Duration)> {
+    pub(crate) fn unresponsive_sessions(&self, now: VoterTime) -> Vec<(SessionId, Duration)> {
         self.unresponsive.iter().map(|(session, since)| (*session, now.since(*since))).collect()
     }
 

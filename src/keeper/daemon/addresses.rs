@@ -12,7 +12,7 @@ use crate::package::kind::IpOptions;
 use crate::package::{IpResource, Millis};
 
 /// The worker, or why there is none.
-pub enum Addresses {
+pub(crate) enum Addresses {
     Guarded(IpWorker),
     /// This host cannot guard addresses; programs can run nevertheless.
     Unguarded {
@@ -74,14 +74,14 @@ impl Addresses {
     }
 
     /// Passes on when the latest granted renewal was sent.
-    pub fn set_renewed_at(&self, sent: Option<HolderTime>) {
+    pub(crate) fn set_renewed_at(&self, sent: Option<HolderTime>) {
         if let Addresses::Guarded(worker) = self {
             worker.set_renewed_at(sent.unwrap_or_default());
         }
     }
 
     /// Sets the hosts whose traffic keeps this node's own source address.
-    pub fn set_infrastructure(&self, hosts: BTreeSet<IpAddr>) {
+    pub(crate) fn set_infrastructure(&self, hosts: BTreeSet<IpAddr>) {
         if let Addresses::Guarded(worker) = self {
             worker.set_infrastructure(hosts);
         }

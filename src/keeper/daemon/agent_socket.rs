@@ -22,7 +22,7 @@ const SOCKET_MODE: u32 = 0o600;
 
 /// The listening socket and the current connection.
 #[derive(Debug)]
-pub struct AgentSocket {
+pub(crate) struct AgentSocket {
     listener: UnixListener,
     path: PathBuf,
     /// Identifies the socket file that was bound at `path`.
@@ -74,7 +74,7 @@ impl AgentSocket {
     ///
     /// # Errors
     /// Another process listens on the path, or binding fails.
-    pub fn rebind_if_removed(&mut self) -> io::Result<bool> {
+    pub(crate) fn rebind_if_removed(&mut self) -> io::Result<bool> {
         if self.socket.is_at(&self.path) {
             return Ok(false);
         }
@@ -107,7 +107,7 @@ impl AgentSocket {
     }
 
     /// Whether output is pending.
-    pub fn wants_to_write(&self) -> bool {
+    pub(crate) fn wants_to_write(&self) -> bool {
         self.current.as_ref().is_some_and(|c| c.written < c.out.len())
     }
 
@@ -154,7 +154,7 @@ impl AgentSocket {
     ///
     /// # Errors
     /// The frame is invalid.
-    pub fn next_frame(&mut self) -> Result<Option<ToKeeper>, Lost> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<ToKeeper>, Lost> {
         match &mut self.current {
             Some(connection) if !connection.closing => Ok(connection.frames.pop()?),
             Some(_) | None => Ok(None),
@@ -197,7 +197,7 @@ impl AgentSocket {
     ///
     /// # Errors
     /// [`Lost::Closed`] if the output is flushed immediately.
-    pub fn close_when_written(&mut self) -> Result<(), Lost> {
+    pub(crate) fn close_when_written(&mut self) -> Result<(), Lost> {
         if let Some(connection) = &mut self.current {
             connection.closing = true;
         }

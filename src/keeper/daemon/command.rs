@@ -21,8 +21,8 @@ use crate::package::Millis;
 /// The command line is wrong.
 const EXIT_USAGE: u8 = 2;
 /// Internal options for in-place upgrades.
-pub const RESUME: &str = "resume";
-pub const CAN_RESUME: &str = "can-resume";
+pub(crate) const RESUME: &str = "resume";
+pub(crate) const CAN_RESUME: &str = "can-resume";
 
 /// Renew this node's lease and run its resources. Started by systemd or by the agent.
 #[derive(Debug, Parser)]

@@ -13,7 +13,7 @@ type Job<S, D> = Box<dyn FnOnce(&mut S) -> Option<D> + Send>;
 
 /// The handle of a worker with state `S` and results `D`. The thread lives as long as the process, so its children do
 /// too.
-pub struct Jobs<S, D> {
+pub(crate) struct Jobs<S, D> {
     orders: Sender<Job<S, D>>,
     done: Receiver<D>,
     wakeup: Arc<EventFd>,
@@ -49,7 +49,7 @@ impl<S: Send + 'static, D: Send + 'static> Jobs<S, D> {
     }
 
     /// The next result. Call this until it returns `None`.
-    pub fn next_done(&self) -> Option<D> {
+    pub(crate) fn next_done(&self) -> Option<D> {
         self.done.try_recv().ok().or_else(|| {
             // Reset the eventfd before the final check, so that no wakeup is lost.
             let _ = self.wakeup.read();

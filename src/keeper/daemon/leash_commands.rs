@@ -142,7 +142,7 @@ impl LeashCommands {
     }
 
     /// Reads a command's output, so that it does not block on a full pipe.
-    pub fn read_output(&mut self, number: u64) {
+    pub(crate) fn read_output(&mut self, number: u64) {
         if let Some(command) = self.all.get_mut(&number) {
             command.read();
             if command.is_over() {

@@ -34,7 +34,7 @@ use crate::keeper::leash::{End, Ends, Leash, LeashEvent, OpId, Outputs};
 use crate::keeper_protocol::{Exit, Place, ProgramSpec};
 
 /// The running binary, even if its file has since been replaced.
-pub const OWN_EXE: &str = "/proc/self/exe";
+pub(crate) const OWN_EXE: &str = "/proc/self/exe";
 
 /// Maximum events per epoll call.
 const READY_MAX: usize = 16;
@@ -245,7 +245,7 @@ impl Leashes {
     }
 
     /// Kills a command started by [`Self::run`].
-    pub fn end_run(&mut self, number: u64) {
+    pub(crate) fn end_run(&mut self, number: u64) {
         self.commands.kill(number);
     }
 
@@ -434,7 +434,7 @@ impl Leashes {
     }
 
     /// Restarts the output process if it has died. Call this every second.
-    pub fn check_output(&self) {
+    pub(crate) fn check_output(&self) {
         if !self.live.is_empty() {
             self.jobs.send(|worker| {
                 worker.tend();
@@ -444,7 +444,7 @@ impl Leashes {
     }
 
     /// Waits briefly for all program output to reach the logs.
-    pub fn finish_output(&self) {
+    pub(crate) fn finish_output(&self) {
         let (sender, receiver) = channel();
         self.jobs.send(move |worker| {
             worker.outputs.finish();

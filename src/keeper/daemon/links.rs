@@ -154,12 +154,12 @@ impl Links {
     }
 
     /// Whether an address is still to be bound.
-    pub fn wants_to_bind(&self) -> bool {
+    pub(crate) fn wants_to_bind(&self) -> bool {
         self.sockets.iter().any(|link| link.socket.is_none())
     }
 
     /// Whether the path to the shared port was removed, which leaves this keeper unreachable.
-    pub fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         self.is_shared && !is_held(&self.shared_port)
     }
 
@@ -237,7 +237,7 @@ impl Links {
     }
 
     /// A log line about the datagrams dropped since the last call.
-    pub fn take_drop_report(&mut self) -> Option<String> {
+    pub(crate) fn take_drop_report(&mut self) -> Option<String> {
         let new = self.drops.since(&self.logged_drops);
         if new.total() == 0 {
             return None;

@@ -144,7 +144,7 @@ fn end_signals() -> SigSet {
 ///
 /// # Errors
 /// The signal mask cannot be set.
-pub fn block_signals() -> Result<(), KeeperError> {
+pub(crate) fn block_signals() -> Result<(), KeeperError> {
     end_signals().thread_block().map_err(system("block signals"))
 }
 

@@ -21,7 +21,7 @@ use crate::keeper_protocol::Place;
 const ANSWER_WITHIN: Duration = Duration::from_millis(150);
 
 /// The handle of the storage thread.
-pub struct StorageJobs {
+pub(crate) struct StorageJobs {
     jobs: Jobs<Storages, Vec<StorageUpdate>>,
     updates: VecDeque<StorageUpdate>,
     /// The pidfds of running helpers, which the loop polls.
@@ -36,7 +36,7 @@ pub struct StorageJobs {
 
 /// A message from the storage thread.
 #[derive(Debug)]
-pub enum StorageUpdate {
+pub(crate) enum StorageUpdate {
     /// A helper is ready. The loop adds it to the poll set and then calls [`StorageJobs::begin`].
     Prepared {
         number: u64,
@@ -89,7 +89,7 @@ impl StorageJobs {
         });
     }
 
-    pub fn next_update(&mut self) -> Option<StorageUpdate> {
+    pub(crate) fn next_update(&mut self) -> Option<StorageUpdate> {
         if self.updates.is_empty() {
             self.updates.extend(self.jobs.next_done().into_iter().flatten());
         }
@@ -102,7 +102,7 @@ impl StorageJobs {
     }
 
     /// The next lost mount, with the reason.
-    pub fn next_loss(&self) -> Option<(Place, String)> {
+    pub(crate) fn next_loss(&self) -> Option<(Place, String)> {
         self.losses.next()
     }
 
@@ -196,7 +196,7 @@ fn prepare(
 }
 
 /// The outcome of an operation that could not be started. The core expects no event for a monitor or an abort.
-pub fn not_started(place: Place, act: Act, why: String) -> StorageOutcome {
+pub(crate) fn not_started(place: Place, act: Act, why: String) -> StorageOutcome {
     let event = match act {
         Act::Do => Some(StorageEvent::Unbegun { why }),
         Act::Undo => Some(StorageEvent::Stuck { why }),

@@ -197,7 +197,7 @@ impl Storages {
     }
 
     /// Abandons a prepared operation and returns its failure.
-    pub fn abandon_for(&mut self, number: u64, why: String) -> Option<StorageOutcome> {
+    pub(crate) fn abandon_for(&mut self, number: u64, why: String) -> Option<StorageOutcome> {
         let live = self.live.get(&number)?;
         let settled = not_started(live.place.clone(), live.order.act, why);
         self.abandon(number);
@@ -205,7 +205,7 @@ impl Storages {
     }
 
     /// Abandons a prepared operation or a monitor.
-    pub fn abandon(&mut self, number: u64) {
+    pub(crate) fn abandon(&mut self, number: u64) {
         let Some(Live { child, place, order, entry }) = self.live.remove(&number) else { return };
         if let Some(entry) = &entry {
             self.inits.remove(entry);
@@ -252,7 +252,7 @@ impl Storages {
     }
 
     /// The LUNs that need a monitor and have none.
-    pub fn unwatched(&self) -> Vec<(Place, Task)> {
+    pub(crate) fn unwatched(&self) -> Vec<(Place, Task)> {
         let without = self.watched.iter().filter(|(.., number)| number.is_none());
         without.map(|(place, task, _)| (place.clone(), task.clone())).collect()
     }
@@ -266,7 +266,7 @@ impl Storages {
     }
 
     /// Moves the monitors' deadline. They must not act after the lease has expired.
-    pub fn arm_watches(&self, at: BootTime) {
+    pub(crate) fn arm_watches(&self, at: BootTime) {
         for live in self.live.values().filter(|live| live.order.act == Act::Watch) {
             live.child.arm(at);
         }
@@ -305,7 +305,7 @@ impl Storages {
     }
 
     /// Removes a helper that has exited and returns its result.
-    pub fn take_outcome(&mut self, number: u64) -> Option<StorageOutcome> {
+    pub(crate) fn take_outcome(&mut self, number: u64) -> Option<StorageOutcome> {
         let Some(live) = self.live.get(&number) else {
             // A discarded helper. Its pidfd stays readable until it is closed.
             self.discarded.retain(|child| child.ended().is_none());

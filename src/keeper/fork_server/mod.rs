@@ -11,7 +11,7 @@
 //! - `process`: the process itself. [`tether`]: the keeper's end of it.
 
 mod process;
-pub mod tether;
+pub(crate) mod tether;
 
 pub use process::run;
-pub use tether::{ForkServer, ForkServerEvent, Forked};
+pub(crate) use tether::{ForkServer, ForkServerEvent, Forked};

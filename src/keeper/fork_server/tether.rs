@@ -22,14 +22,14 @@ const TITLE_PADDING: &str =
 
 /// Dropping this kills the fork server and all its leashes.
 #[derive(Debug)]
-pub struct ForkServer {
+pub(crate) struct ForkServer {
     process: Process,
     socket: Packets,
 }
 
 /// The reply to [`ForkServer::fork`].
 #[derive(Debug)]
-pub struct Forked {
+pub(crate) struct Forked {
     /// The number from the request.
     pub number: u64,
     pub process: Result<Process, Errno>,
@@ -37,7 +37,7 @@ pub struct Forked {
 
 /// An event from the fork server.
 #[derive(Debug)]
-pub enum ForkServerEvent {
+pub(crate) enum ForkServerEvent {
     /// A fork succeeded or failed.
     Forked(Forked),
     /// The fork server has exited, which kills all its leashes.
@@ -99,7 +99,7 @@ impl ForkServer {
     }
 
     /// The next pending event. [`ForkServerEvent::Ended`] is final.
-    pub fn next_answer(&self) -> Option<ForkServerEvent> {
+    pub(crate) fn next_answer(&self) -> Option<ForkServerEvent> {
         let packet = match self.socket.receive(Wait::No) {
             Ok(Some(packet)) => packet,
             Err(Errno::EAGAIN) => return None,

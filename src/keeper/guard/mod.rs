@@ -57,7 +57,7 @@ impl Pace {
 }
 
 /// The time by which elements must expire: T minus the maximum timer latency (rule 22).
-pub fn horizon(t: HolderTime) -> HolderTime {
+pub(crate) fn horizon(t: HolderTime) -> HolderTime {
     t.back(KERNEL_LATENESS)
 }
 

@@ -52,7 +52,7 @@ impl Announcing {
     }
 
     /// Records that another machine may have claimed the address.
-    pub fn defend(&mut self, now: HolderTime) {
+    pub(crate) fn defend(&mut self, now: HolderTime) {
         // Further claims do not postpone a pending defence.
         if self.defences_left == 0 {
             self.next_defence = self.next_defence.max(now);
@@ -66,18 +66,18 @@ impl Announcing {
     }
 
     /// The time after which a renewal must have been sent for any other announcement.
-    pub fn awaits_renewal_after(&self) -> Option<HolderTime> {
+    pub(crate) fn awaits_renewal_after(&self) -> Option<HolderTime> {
         let scheduled = self.due().is_none().then_some(self.next);
         scheduled.into_iter().chain((self.defences_left > 0).then_some(self.next_defence)).min()
     }
 
     /// Whether an answer to a probe would now show a conflict, and not the previous owner.
-    pub fn has_settled(&self) -> bool {
+    pub(crate) fn has_settled(&self) -> bool {
         self.done >= SETTLED_FROM
     }
 
     /// Returns whether a scheduled announcement is due. All overdue ones are merged into it.
-    pub fn take_scheduled(&mut self, now: HolderTime, renewed_at: HolderTime) -> bool {
+    pub(crate) fn take_scheduled(&mut self, now: HolderTime, renewed_at: HolderTime) -> bool {
         if now < self.next || (self.due().is_none() && renewed_at <= self.next) {
             return false;
         }
@@ -87,7 +87,7 @@ impl Announcing {
     }
 
     /// Returns whether a defence is due.
-    pub fn take_defence(&mut self, now: HolderTime, renewed_at: HolderTime) -> bool {
+    pub(crate) fn take_defence(&mut self, now: HolderTime, renewed_at: HolderTime) -> bool {
         if self.defences_left == 0 || now < self.next_defence || renewed_at <= self.next_defence {
             return false;
         }

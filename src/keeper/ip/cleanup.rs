@@ -14,14 +14,14 @@ use crate::package::kind::ip::is_link_local;
 
 impl Worker {
     /// Removes everything with pkgctl's names or marks, including this keeper's own addresses.
-    pub fn clean_all(&mut self) {
+    pub(crate) fn clean_all(&mut self) {
         let outcome = if self.guard_lock.is_some() { self.clean() } else { self.acquire_guard_lock().map(|_| ()) };
         self.cleaned(outcome);
     }
 
     /// Takes the guard lock and cleans up after its previous holder. Returns false if another keeper holds it; that
     /// keeper's rules and addresses are left alone.
-    pub fn acquire_guard_lock(&mut self) -> Result<bool, String> {
+    pub(crate) fn acquire_guard_lock(&mut self) -> Result<bool, String> {
         if self.guard_lock.is_none() {
             self.guard_lock = GuardLock::take()
                 .map_err(|e| format!("cannot check whether another keeper guards addresses on this machine: {e}"))?;

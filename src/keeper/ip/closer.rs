@@ -27,7 +27,7 @@ impl Closer {
         Ok(Self { taps })
     }
 
-    pub fn wrap(&self, tap: Tap) -> DeferredCloseTap {
+    pub(crate) fn wrap(&self, tap: Tap) -> DeferredCloseTap {
         DeferredCloseTap { tap: Some(tap), closer: self.taps.clone() }
     }
 }

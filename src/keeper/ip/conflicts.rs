@@ -57,12 +57,12 @@ pub(super) struct Conflict {
 
 impl Conflict {
     /// Records a claim received at `now`.
-    pub fn record_claim(before: Option<Self>, by: Mac, now: HolderTime) -> Self {
+    pub(crate) fn record_claim(before: Option<Self>, by: Mac, now: HolderTime) -> Self {
         let before = before.unwrap_or(Self { by: None, unconfirmed: None, claimed_at: now, probed: now });
         Self { unconfirmed: before.unconfirmed.or(Some((by, now))), claimed_at: now, ..before }
     }
 
-    pub fn unconfirmed_since(self) -> Option<HolderTime> {
+    pub(crate) fn unconfirmed_since(self) -> Option<HolderTime> {
         self.unconfirmed.map(|(_, since)| since)
     }
 
@@ -81,7 +81,7 @@ impl Conflict {
 
 impl Worker {
     /// Watches the addresses that are held now, and records the claims of other machines.
-    pub fn detect_conflicts(&mut self) {
+    pub(crate) fn detect_conflicts(&mut self) {
         let watched = |held: &Held| match held.ip.address {
             IpAddr::V4(ip) if held.tap.is_some() => Some(ip),
             IpAddr::V4(_) | IpAddr::V6(_) => None,
@@ -112,7 +112,7 @@ impl Worker {
     }
 
     /// Logs the claims after which the lease was renewed, and lets them be reported.
-    pub fn confirm_conflicts(&mut self) {
+    pub(crate) fn confirm_conflicts(&mut self) {
         let now = self.now();
         let renewed_at = self.renewed_at();
         let mut notes = Vec::new();
@@ -136,7 +136,7 @@ impl Worker {
     }
 
     /// Sends the probes that are due, and clears conflicts that have timed out.
-    pub fn probe_conflicts(&mut self) {
+    pub(crate) fn probe_conflicts(&mut self) {
         let now = self.now();
         for held in self.held.values_mut() {
             let Some(conflict) = held.conflict.filter(|conflict| conflict.due() <= now) else { continue };
@@ -150,7 +150,7 @@ impl Worker {
     }
 
     /// Reports the set of conflicts if it has changed.
-    pub fn report_conflicts(&mut self) {
+    pub(crate) fn report_conflicts(&mut self) {
         let contested = self.held.values().filter_map(|held| Some((held.ip.address, held.conflict?.by?.to_string())));
         let contested: BTreeMap<IpAddr, String> = contested.collect();
         if contested != self.contested {

@@ -89,7 +89,7 @@ impl Interfaces {
         self.all.values()
     }
 
-    pub fn indexes(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = u32> {
         self.all.keys().copied()
     }
 
@@ -102,18 +102,18 @@ impl Interfaces {
     }
 
     /// Whether any interface has this one as its master.
-    pub fn has_ports(&self, index: u32) -> bool {
+    pub(crate) fn has_ports(&self, index: u32) -> bool {
         self.iter().any(|link| link.master.as_ref().is_some_and(|master| master.index == index))
     }
 
     /// The routing table of the interface's VRF; `None` for the main table.
-    pub fn table_of(&self, index: u32) -> Option<u32> {
+    pub(crate) fn table_of(&self, index: u32) -> Option<u32> {
         let master = self.at(index)?.master.as_ref()?;
         self.at(master.index)?.table
     }
 
     /// Why addresses on `link` are unreachable, if they are.
-    pub fn fault_of(&self, link: Option<&Link>) -> Option<InterfaceFault> {
+    pub(crate) fn fault_of(&self, link: Option<&Link>) -> Option<InterfaceFault> {
         let Some(link) = link else { return Some(InterfaceFault::Absent) };
         let master = link.master.as_ref().filter(|master| master.takes_all());
         match master {
@@ -151,18 +151,18 @@ impl Interfaces {
     }
 
     /// Whether `port` belongs to `upper`, or to a bridge on which `upper` is stacked.
-    pub fn leaves_by(&self, upper: u32, port: &Link) -> bool {
+    pub(crate) fn leaves_by(&self, upper: u32, port: &Link) -> bool {
         port.master.as_ref().is_some_and(|master| self.down_from(upper).contains(&master.index))
     }
 
     /// Sets the interfaces to monitor in addition to those that hold addresses.
-    pub fn set_monitored(&mut self, named: BTreeSet<String>) {
+    pub(crate) fn set_monitored(&mut self, named: BTreeSet<String>) {
         self.named = named;
     }
 
     /// Records the interface indexes that `find` returns for each watched subnet. An interface that has lost its addresses
     /// keeps its place, because network managers remove them while the link is down.
-    pub fn resolve_subnets(&mut self, mut find: impl FnMut(IpNet) -> Vec<u32>) {
+    pub(crate) fn resolve_subnets(&mut self, mut find: impl FnMut(IpNet) -> Vec<u32>) {
         let index = |name: &String| {
             let found = Some(find(name.parse().ok()?)).filter(|found| !found.is_empty());
             Some((name.clone(), found.or_else(|| self.subnets.get(name).cloned())?))
@@ -179,7 +179,11 @@ impl Interfaces {
 
     /// Updates the health of the monitored interfaces, and returns all faults if they have changed. `holding` maps the
     /// packages' device names to indexes, because an interface may have been renamed.
-    pub fn take_changes(&mut self, holding: &BTreeMap<&str, u32>, now: HolderTime) -> Option<BTreeMap<String, String>> {
+    pub(crate) fn take_changes(
+        &mut self,
+        holding: &BTreeMap<&str, u32>,
+        now: HolderTime,
+    ) -> Option<BTreeMap<String, String>> {
         let names: BTreeSet<&str> = self.named.iter().map(String::as_str).chain(holding.keys().copied()).collect();
         let found: BTreeMap<String, Option<InterfaceFault>> = names
             .into_iter()

@@ -116,7 +116,7 @@ impl Lifetimes {
         self.shared.addresses().remove(place);
     }
 
-    pub fn release_all(&self) {
+    pub(crate) fn release_all(&self) {
         self.shared.addresses().clear();
     }
 

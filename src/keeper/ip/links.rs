@@ -49,7 +49,7 @@ impl RestoreLimit {
 
 impl Worker {
     /// Applies a batch of netlink events, and then reconciles with the kernel at most once.
-    pub fn links_changed(&mut self, changes: Vec<Change>) {
+    pub(crate) fn links_changed(&mut self, changes: Vec<Change>) {
         let mut needs_reconcile = false;
         let is_readdressed = changes.iter().any(|change| match change {
             Change::AddressNew(address) | Change::AddressGone(address) => !address.ours,
@@ -81,7 +81,7 @@ impl Worker {
     }
 
     /// Looks up the interfaces that packages identify by their subnet.
-    pub fn find_subnet_interfaces(&mut self) {
+    pub(crate) fn find_subnet_interfaces(&mut self) {
         let route = &mut self.route;
         self.interfaces.resolve_subnets(|subnet| {
             route.links_on(subnet).unwrap_or_default().iter().map(|link| link.index).collect()
@@ -89,7 +89,7 @@ impl Worker {
     }
 
     /// Reports the set of failed interfaces if it has changed.
-    pub fn report_interfaces(&mut self) {
+    pub(crate) fn report_interfaces(&mut self) {
         let holding: BTreeMap<&str, u32> =
             self.held.values().map(|held| (held.ip.device.as_str(), held.link.index)).collect();
         let now = self.clock.now();
@@ -181,7 +181,7 @@ impl Worker {
     }
 
     /// Reconciles the held addresses and their routes with the kernel's state.
-    pub fn reconcile(&mut self) {
+    pub(crate) fn reconcile(&mut self) {
         self.addresses.invalidate();
         let (links, addresses) = match (self.route.links(), self.addresses.list(&mut self.route)) {
             (Ok(links), Ok(addresses)) => (links, addresses),

@@ -56,7 +56,6 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -73,7 +72,7 @@ use crate::package::{IpResource, Millis, PackageName};
 const ORDERS_MAX: usize = 1024;
 
 /// Name of the thread that renews lease elements.
-pub const RENEWER: &str = "pkgctl-renewer";
+pub(crate) const RENEWER: &str = "pkgctl-renewer";
 
 /// The holder's clock (rule 2), and how slow the kernel's timers run against it.
 #[derive(Clone)]
@@ -347,11 +346,6 @@ impl IpWorker {
         // Cleared before reading, so that an event sent meanwhile makes it readable again.
         let _ = self.ready.read();
         self.events.try_recv().ok()
-    }
-
-    /// The longest nftables transaction seen, for `tune`: it includes waiting for others in this network namespace.
-    pub fn longest_transaction(&self) -> Duration {
-        self.renewer.longest_transaction()
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn choose_prefix(ip: &IpResource, link: &Link, all: &[Address]) -> u8
 impl Worker {
     /// Turns addresses into host addresses where the node now has its own. They stay so if it goes again, as it does while a
     /// network manager restarts.
-    pub fn yield_subnets(&mut self, all: &[Address]) {
+    pub(crate) fn yield_subnets(&mut self, all: &[Address]) {
         let must_yield =
             |held: &Held| is_configured(held) && held.shows_subnet() && shares_subnet(&held.ip, &held.link, all);
         let yielding = self.held.iter().filter(|(_, held)| must_yield(held));
@@ -50,7 +50,7 @@ impl Worker {
     }
 
     /// Lets other addresses show the subnet of one that has left.
-    pub fn pass_on_subnet(&mut self, left: &Held) {
+    pub(crate) fn pass_on_subnet(&mut self, left: &Held) {
         if !self.lifetimes.has_lease() {
             return;
         }

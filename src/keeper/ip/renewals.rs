@@ -33,7 +33,7 @@ impl Renewals {
     }
 
     /// Asks to be woken by a renewal that is sent after `time`. Returns whether there already is one.
-    pub fn await_after(&self, time: Option<HolderTime>) -> bool {
+    pub(crate) fn await_after(&self, time: Option<HolderTime>) -> bool {
         let time = time.unwrap_or(NEVER);
         self.awaited.store(time.0, Ordering::SeqCst);
         time < self.latest()

@@ -119,11 +119,6 @@ impl Renewer {
         *self.caller.shared.lease.lock().unwrap_or_else(PoisonError::into_inner) = lease;
         let _ = self.caller.calls.try_send(Call::LeaseChanged);
     }
-
-    /// The longest transaction seen.
-    pub fn longest_transaction(&self) -> Duration {
-        Duration::from_nanos(self.caller.shared.longest_ns.load(Ordering::Relaxed))
-    }
 }
 
 impl Drop for Renewer {
@@ -153,12 +148,12 @@ impl Caller {
 
     /// Grants an element after the tables were recreated. The new number makes pending reports about the old element
     /// obsolete.
-    pub fn grant_again(&self) -> Result<u64, GrantError> {
+    pub(crate) fn grant_again(&self) -> Result<u64, GrantError> {
         self.request_grant(ExistingElement::Gone)
     }
 
     /// Atomically replaces the previous binary's element after an in-place upgrade, so that no traffic is blocked.
-    pub fn grant_in_place(&self) -> Result<u64, GrantError> {
+    pub(crate) fn grant_in_place(&self) -> Result<u64, GrantError> {
         self.request_grant(ExistingElement::Inherited)
     }
 

@@ -8,7 +8,7 @@ use crate::keeper_protocol::Place;
 impl Worker {
     /// Verifies the tables after another process may have changed them. They are rebuilt, with a warning, only if they
     /// differ.
-    pub fn repair_ruleset(&mut self) {
+    pub(crate) fn repair_ruleset(&mut self) {
         if self.guard_lock.is_none() {
             return;
         }
@@ -82,7 +82,7 @@ impl Worker {
 
     /// Renaming an interface detaches the guard. Reattaches it under the new name, or else removes the interface's
     /// addresses.
-    pub fn hook_again(&mut self, old: &str, link: &Link, places: &[Place]) {
+    pub(crate) fn hook_again(&mut self, old: &str, link: &Link, places: &[Place]) {
         let mut next = self.shape.clone();
         next.devices.insert(link.index, link.name.clone());
         match self.reshape(next) {

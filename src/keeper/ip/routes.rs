@@ -6,13 +6,13 @@ use crate::keeper_protocol::Place;
 
 impl Worker {
     /// Adds the routes of an address, unless they exist.
-    pub fn add_listed_routes(&mut self, place: &Place) -> Result<(), String> {
+    pub(crate) fn add_listed_routes(&mut self, place: &Place) -> Result<(), String> {
         let added = self.listed_routes(place).iter().try_for_each(|route| self.route.add_source_route(route));
         added.map_err(|e| format!("{e}; check that 'via' is reachable on the address's interface"))
     }
 
     /// IPv4 deletes a route with its source address, but IPv6 would keep it and use another source.
-    pub fn delete_listed_routes(&mut self, place: &Place) {
+    pub(crate) fn delete_listed_routes(&mut self, place: &Place) {
         for route in self.listed_routes(place) {
             if let Err(e) = self.route.delete_source_route(&route) {
                 self.note(Some(&place.package), format!("{e}; delete it with `ip route del`"));
@@ -21,7 +21,7 @@ impl Worker {
     }
 
     /// Adds routes again after an interface was down, or another process has deleted them.
-    pub fn restore_listed_routes(&mut self) {
+    pub(crate) fn restore_listed_routes(&mut self) {
         let usable = self.held.iter().filter(|(_, held)| matches!(held.phase, Phase::Up(_)) && held.link.up);
         for place in usable.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
             if let Err(why) = self.add_listed_routes(&place) {

@@ -29,12 +29,12 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    pub fn set_infrastructure(&mut self, hosts: BTreeSet<IpAddr>, now: HolderTime) {
+    pub(crate) fn set_infrastructure(&mut self, hosts: BTreeSet<IpAddr>, now: HolderTime) {
         self.infrastructure = Some(hosts);
         self.refresh_at(now);
     }
 
-    pub fn refresh_at(&mut self, time: HolderTime) {
+    pub(crate) fn refresh_at(&mut self, time: HolderTime) {
         self.due = Some(time);
     }
 
@@ -57,7 +57,7 @@ fn has_source_for(held: &Held) -> bool {
 
 impl Worker {
     /// Makes a new address the source for its destinations.
-    pub fn add_source(&mut self, place: &Place) -> Result<(), String> {
+    pub(crate) fn add_source(&mut self, place: &Place) -> Result<(), String> {
         let Some(held) = self.held.get(place).filter(|held| has_source_for(held)) else { return Ok(()) };
         let address = held.ip.address;
         if self.interfaces.table_of(held.link.index).is_some() {
@@ -70,7 +70,7 @@ impl Worker {
     }
 
     /// Must precede the deletion of the address, which would leave its routes in the table.
-    pub fn remove_source(&mut self, place: &Place) {
+    pub(crate) fn remove_source(&mut self, place: &Place) {
         let Some(held) = self.held.get(place).filter(|held| has_source_for(held)) else { return };
         let address = held.ip.address;
         if let Err(e) = self.sync_sources(family_of(address), Some(place)) {
@@ -82,7 +82,7 @@ impl Worker {
     }
 
     /// Follows changes of the main table and the infrastructure, and restores what another program has deleted.
-    pub fn refresh_sources(&mut self) {
+    pub(crate) fn refresh_sources(&mut self) {
         let began = self.now();
         let is_due = self.sources.due.take_if(|due| *due <= began).is_some();
         if !is_due || (self.sources.error.is_none() && !self.held.values().any(has_source_for)) {

@@ -256,7 +256,7 @@ impl Worker {
     }
 
     /// Sends the next probe, or unblocks the address if the last one went unanswered.
-    pub fn probe_further(&mut self, place: &Place, sent: usize) {
+    pub(crate) fn probe_further(&mut self, place: &Place, sent: usize) {
         let now = self.now();
         let Some(held) = self.held.get_mut(place) else { return };
         let Some(tap) = &held.tap else { return self.activate(place) };
@@ -306,13 +306,13 @@ impl Worker {
     }
 
     /// Rolls back a start and reports the failure.
-    pub fn fail_start(&mut self, place: &Place, why: String) {
+    pub(crate) fn fail_start(&mut self, place: &Place, why: String) {
         let why = self.undo_start(place, why);
         self.report_failed_start(place, why);
     }
 
     /// An address that could not be rolled back is reported as a failed removal, so that the core keeps tracking it.
-    pub fn report_failed_start(&self, place: &Place, why: String) {
+    pub(crate) fn report_failed_start(&self, place: &Place, why: String) {
         let act = if self.held.contains_key(place) { AddressAction::Down } else { AddressAction::Up };
         self.failed(place, act, why);
     }

@@ -37,7 +37,7 @@ impl Worker {
     }
 
     /// Completes the stops whose connections have been closed.
-    pub fn handle_closed_connections(&mut self) {
+    pub(crate) fn handle_closed_connections(&mut self) {
         while let Some(ended) = self.connections.ended() {
             if let Some(error) = ended.error {
                 self.note(None, format!("{error}; the affected clients will wait until they time out"));
@@ -52,7 +52,7 @@ impl Worker {
     }
 
     /// Completes a graceful stop.
-    pub fn finish_stop(&mut self, place: &Place) {
+    pub(crate) fn finish_stop(&mut self, place: &Place) {
         self.leaving.remove(place);
         // Delete without blocking first: the lease still applies, and the next step waits only for the address, not for
         // the rules.
@@ -95,7 +95,7 @@ impl Worker {
     }
 
     /// Removes all active addresses, because their shared element is gone.
-    pub fn lapse_all(&mut self, why: &str) {
+    pub(crate) fn lapse_all(&mut self, why: &str) {
         self.grant = None;
         let open = self.held.iter().filter(|(_, held)| held.is_up());
         for place in open.map(|(place, _)| place.clone()).collect::<Vec<_>>() {
@@ -105,7 +105,7 @@ impl Worker {
 
     /// Blocks the address, deletes it and then removes its rules, so that it is never unguarded. On an error, the
     /// address stays held and the removal is retried.
-    pub fn remove_address(&mut self, place: &Place) -> Result<(), String> {
+    pub(crate) fn remove_address(&mut self, place: &Place) -> Result<(), String> {
         match self.withdraw(place) {
             Ok(()) => self.clear(place),
             Err(why) => {
@@ -223,7 +223,7 @@ impl Worker {
     }
 
     /// Removes the rules of a deleted address. Rules that cannot be removed now are harmless.
-    pub fn remove_rules(&mut self, place: &Place) {
+    pub(crate) fn remove_rules(&mut self, place: &Place) {
         let Some(held) = self.held.get(place) else { return };
         let mut others = self.held.iter().filter(|(other, _)| *other != place);
         let mut next = self.shape.clone();
@@ -244,7 +244,7 @@ impl Worker {
     }
 
     /// The guard has one entry for a link-local address on all interfaces. It stays open while the address is up on another.
-    pub fn seat(&self, place: &Place, address: IpAddr, wanted: Seat) -> Seat {
+    pub(crate) fn seat(&self, place: &Place, address: IpAddr, wanted: Seat) -> Seat {
         let active = self.on_other_links(place, address).find(|other| other.is_up());
         active.map_or(wanted, |other| Seat { device: other.link.index, path: Path::Leased })
     }

@@ -14,7 +14,7 @@ use crate::keeper_protocol::Place;
 impl Worker {
     /// Updates the routes to match the held addresses without `except`. A route thus gets a new source before the kernel
     /// would delete it together with `except`. `again` re-adds known routes, which another process may have deleted.
-    pub fn sync_subnet_routes(&mut self, all: &[Address], except: Option<&Place>, again: bool) {
+    pub(crate) fn sync_subnet_routes(&mut self, all: &[Address], except: Option<&Place>, again: bool) {
         let wanted = self.wanted_routes(all, except);
         for route in wanted.iter().filter(|route| again || !self.routes.contains(route)).copied().collect::<Vec<_>>() {
             match self.route.add_route(&route) {

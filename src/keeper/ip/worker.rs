@@ -124,7 +124,7 @@ impl Held {
     }
 
     /// Whether the address is configured with a subnet, and not as a host address.
-    pub fn shows_subnet(&self) -> bool {
+    pub(crate) fn shows_subnet(&self) -> bool {
         self.prefix < host_prefix(self.ip.address)
     }
 
@@ -263,23 +263,23 @@ impl Worker {
     }
 
     /// When the latest granted renewal was sent.
-    pub fn renewed_at(&self) -> HolderTime {
+    pub(crate) fn renewed_at(&self) -> HolderTime {
         self.inboxes.renewals.latest()
     }
 
     /// Reads the hosts that keep the node's own source address, if they have changed.
-    pub fn take_infrastructure(&mut self) {
+    pub(crate) fn take_infrastructure(&mut self) {
         let hosts = self.inboxes.infrastructure.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(hosts) = hosts {
             self.sources.set_infrastructure(hosts, self.clock.now());
         }
     }
 
-    pub fn emit(&self, event: IpEvent) {
+    pub(crate) fn emit(&self, event: IpEvent) {
         (self.on_event)(event);
     }
 
-    pub fn report_set(&self, place: &Place) {
+    pub(crate) fn report_set(&self, place: &Place) {
         (self.on_event)(IpEvent::Set { place: place.clone() });
     }
 
@@ -299,7 +299,7 @@ impl Worker {
         (self.on_event)(IpEvent::Note { package: package.cloned(), text });
     }
 
-    pub fn cleaned(&self, outcome: Result<(), String>) {
+    pub(crate) fn cleaned(&self, outcome: Result<(), String>) {
         (self.on_event)(IpEvent::Cleaned(outcome));
     }
 
@@ -308,7 +308,7 @@ impl Worker {
     ///
     /// # Errors
     /// The address may be unblocked or unguarded, so the caller must remove it.
-    pub fn reshape(&mut self, next: Shape) -> Result<(), BatchError> {
+    pub(crate) fn reshape(&mut self, next: Shape) -> Result<(), BatchError> {
         if next == self.shape {
             return Ok(());
         }

@@ -33,7 +33,7 @@ pub enum SetupStep {
 
 impl SetupStep {
     /// True for steps that a container or a rootless host refuses as a matter of policy.
-    pub fn needs_namespaces(self) -> bool {
+    pub(crate) fn needs_namespaces(self) -> bool {
         match self {
             SetupStep::PidNamespace | SetupStep::MountNamespace | SetupStep::Propagation | SetupStep::Proc => true,
             SetupStep::Parent | SetupStep::Timer | SetupStep::Housekeeping | SetupStep::Init | SetupStep::Serving => {

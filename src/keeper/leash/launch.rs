@@ -50,7 +50,7 @@ struct Prepared {
 }
 
 /// Forks the child. [`Launch::finish`] returns the result once [`Launch::pipe`] is readable.
-pub fn launch(request: ExecRequest, stdio: &[OwnedFd]) -> Result<Launch, ExecFault> {
+pub(crate) fn launch(request: ExecRequest, stdio: &[OwnedFd]) -> Result<Launch, ExecFault> {
     let program = request.argv.first().cloned().unwrap_or_default();
     let directory = request.directory.clone();
     let op = request.op;

@@ -34,13 +34,14 @@ pub mod events;
 pub mod fault;
 pub mod inherited;
 pub mod output;
-pub mod tether;
+pub(crate) mod tether;
 pub mod wire;
 
 pub use events::{End, LeashEvent};
 pub use fault::{ExecFault, ExecStep, LeashError, SetupStep};
 pub use inherited::LeashState;
-pub use output::{Outputs, OutputsState, output_pipe};
+pub use output::OutputsState;
+pub(crate) use output::{Outputs, output_pipe};
 pub use process::run;
 pub use tether::{Ends, ExecSpec, Leash, OpId};
 

@@ -38,7 +38,7 @@ pub fn enter() -> Result<(), Failure> {
 
 /// Randomizes the first PID. Otherwise every namespace would start at 2, and PostgreSQL would refuse to start when one
 /// of its own helpers had the PID in its stale PID file. Returns false on kernels that do not support this.
-pub fn randomize_pids() -> bool {
+pub(crate) fn randomize_pids() -> bool {
     // The counter would be the host's, whose numbers do not restart anyway.
     if loopback_demo::is_node() {
         return true;

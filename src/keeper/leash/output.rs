@@ -38,7 +38,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pipes of all programs, by number, and the copier that drains them.
 #[derive(Debug)]
-pub struct Outputs {
+pub(crate) struct Outputs {
     exe: PathBuf,
     copier: Option<Copier>,
     started: Option<BootTime>,
@@ -81,7 +81,7 @@ struct PipeState {
 ///
 /// # Errors
 /// [`LeashError::System`].
-pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), LeashError> {
+pub(crate) fn output_pipe() -> Result<(OwnedFd, OwnedFd), LeashError> {
     let (from, to) = pipe2(OFlag::O_CLOEXEC).map_err(system("create a pipe for a program's output"))?;
     fchmod(&to, Mode::from_bits_truncate(OPEN_TO_ALL)).map_err(system("set permissions on a program's output pipe"))?;
     Ok((from, to))
@@ -149,7 +149,7 @@ impl Outputs {
     ///
     /// # Errors
     /// The copier could not be started. Retry soon, because programs block once their pipes are full.
-    pub fn tend(&mut self) -> Result<bool, String> {
+    pub(crate) fn tend(&mut self) -> Result<bool, String> {
         if let Some(copier) = self.copier.take_if(|copier| copier.is_inherited) {
             // A copier of any release exits on a message without a pipe. What it has not read stays in the pipes.
             match copier.socket.send(&codec::encode(""), &[], None, Wait::No) {
@@ -179,13 +179,8 @@ impl Outputs {
         }
     }
 
-    /// Readable once the copier has exited.
-    pub fn watched(&self) -> Option<BorrowedFd<'_>> {
-        self.copier.as_ref().map(|copier| copier.process.as_fd())
-    }
-
     /// Reaps the copier if it has exited. Call [`Outputs::tend`] afterwards.
-    pub fn mind_end(&mut self) {
+    pub(crate) fn mind_end(&mut self) {
         if let Some(copier) = self.copier.take_if(|copier| copier.process.ended()) {
             let how = crate::host::process::ProcessExit::describe(copier.process.reap());
             tracing::warn!("the log writer process exited ({how}); restarting it");

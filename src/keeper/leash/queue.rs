@@ -28,7 +28,7 @@ pub enum WriterJob {
 }
 
 #[derive(Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     inner: Mutex<Waiting>,
     /// Signalled when a job is added or the queue is closed.
     work: Condvar,
@@ -64,7 +64,7 @@ impl Queue {
     }
 
     /// Adds a job. Returns false if it was dropped because the writer is stalled.
-    pub fn offer(&self, job: WriterJob) -> bool {
+    pub(crate) fn offer(&self, job: WriterJob) -> bool {
         let mut waiting = self.waiting();
         while waiting.bytes >= self.bytes_max {
             let dequeued = waiting.dequeued;

@@ -36,7 +36,7 @@ impl Others {
     ///
     /// # Errors
     /// The message names the other package.
-    pub fn leave_device(&self, device: &str) -> Result<(), String> {
+    pub(crate) fn leave_device(&self, device: &str) -> Result<(), String> {
         let Ok(number) = block::number(Path::new(device)) else { return Ok(()) };
         let below = block::beneath(number);
         let is_same = |claim: &&StorageClaim| {
@@ -57,7 +57,7 @@ impl Others {
     ///
     /// # Errors
     /// The message names the other package.
-    pub fn leave_place(&self, mount: &str) -> Result<(), String> {
+    pub(crate) fn leave_place(&self, mount: &str) -> Result<(), String> {
         let place = resolve(Path::new(mount));
         let theirs = self.earlier.iter().find_map(|claim| {
             let point = claim.task.mount().map(|point| resolve(Path::new(point)))?;
@@ -78,7 +78,7 @@ impl Others {
     ///
     /// # Errors
     /// The message describes the conflict.
-    pub fn admit_place(&self, mount: &str) -> Result<(), String> {
+    pub(crate) fn admit_place(&self, mount: &str) -> Result<(), String> {
         self.leave_place(mount)?;
         let place = resolve(Path::new(mount));
         let shown = shown(mount, &place);

@@ -147,7 +147,7 @@ pub fn leave(filesystem: &FilesystemResource, others: &Others) -> Result<(), Str
 }
 
 /// Whether a device is mounted anywhere.
-pub fn is_mounted(device: &str) -> bool {
+pub(crate) fn is_mounted(device: &str) -> bool {
     mounts::of_process(None).is_ok_and(|table| table.iter().any(|mounted| is_of(mounted, device)))
 }
 

@@ -21,7 +21,7 @@ const POLLS_MAX: u32 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Retries `attempt` for about a second, until it returns `Some`.
-pub fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
+pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     for _ in 0..POLLS_MAX {
         if let Some(done) = attempt() {
             return Some(done);
@@ -36,7 +36,7 @@ pub fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
 ///
 /// # Errors
 /// The device is in use, in which case the message names its users, or it cannot be checked.
-pub fn device_is_free(path: &Path) -> Result<(), String> {
+pub(crate) fn device_is_free(path: &Path) -> Result<(), String> {
     let attempt = || match block::is_free(path) {
         Ok(false) => None,
         Ok(true) => Some(Ok(())),
@@ -51,7 +51,7 @@ pub fn device_is_free(path: &Path) -> Result<(), String> {
 }
 
 /// Describes the users of a mount: processes, nested mounts, loop devices and swap files.
-pub fn of_mount(point: &str) -> Vec<String> {
+pub(crate) fn of_mount(point: &str) -> Vec<String> {
     let table = mounts::of_process(None).unwrap_or_default();
     let device = mounts::covering(&table, point).map(|mounted| mounted.device);
     // A container may have the same path for something else.
@@ -94,7 +94,7 @@ pub(super) fn users_of(mount: &Mounted) -> BTreeMap<Pid, String> {
 }
 
 /// Describes the users of a device: mounts in any namespace, stacked devices, and processes that have it open.
-pub fn of_device(path: &Path) -> Vec<String> {
+pub(crate) fn of_device(path: &Path) -> Vec<String> {
     let Ok(number) = block::number(path) else { return Vec::new() };
     let mut found = mounts_of(number);
     found.extend(block::stacked_on(number).iter().map(|name| stacked(name)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-pub use crate::host::block::lvm_system_id as system_id;
+pub(crate) use crate::host::block::lvm_system_id as system_id;
 
 /// The report fields to request: all volume group fields that the installed LVM supports, and each device.
 pub const FIELDS: &str = "vg_all,pv_name,pv_uuid,pv_missing";
@@ -52,7 +52,7 @@ fn is_true(field: &str) -> bool {
 impl Group {
     /// Parses the output of `vgs --reportformat json` for [`FIELDS`]. Returns `None` if it contains no group.
     pub fn read(json: &str) -> Option<Self> {
-        let reports: Reports = serde_json::from_str(&json).ok()?;
+        let reports: Reports = serde_json::from_str(json).ok()?;
         let rows: Vec<Row> = reports.report.into_iter().flat_map(BTreeMap::into_values).flatten().collect();
         let first = rows.first()?;
         let mut group = Self {
@@ -122,7 +122,7 @@ fn words(words: &[&str]) -> Vec<String> {
 }
 
 /// The volumes that should be active but are not, from lines of the form `name|active|skip activation`.
-pub fn inactive(volumes: &str) -> Vec<&str> {
+pub(crate) fn inactive(volumes: &str) -> Vec<&str> {
     let rows = volumes.lines().map(|line| line.trim().split('|').map(str::trim).collect::<Vec<_>>());
     let idle = rows.filter_map(|row| match row[..] {
         [name, active, skipped] if !is_true(active) && !is_true(skipped) => Some(name),

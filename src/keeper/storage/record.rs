@@ -60,7 +60,7 @@ impl Record {
     }
 
     /// Whether the storage was in use before its start, and the start has not succeeded.
-    pub fn was_found(&self, task: &Task) -> bool {
+    pub(crate) fn was_found(&self, task: &Task) -> bool {
         self.content.found.contains(task)
     }
 
@@ -85,7 +85,7 @@ impl Record {
     ///
     /// # Errors
     /// The file cannot be written. The next keeper would leave the storage active.
-    pub fn succeeded(&mut self, task: &Task) -> io::Result<()> {
+    pub(crate) fn succeeded(&mut self, task: &Task) -> io::Result<()> {
         if !self.was_found(task) {
             return Ok(());
         }

@@ -29,12 +29,12 @@ pub struct Ran {
 
 impl Ran {
     /// Describes the exit status, such as `exit code 5`.
-    pub fn describe_exit(&self) -> String {
+    pub(crate) fn describe_exit(&self) -> String {
         self.code.map_or_else(|| "a signal".to_owned(), |code| format!("exit code {code}"))
     }
 
     /// Standard error, or the standard output if that is empty.
-    pub fn error_text(&self) -> &str {
+    pub(crate) fn error_text(&self) -> &str {
         if self.errors.is_empty() { &self.summary } else { &self.errors }
     }
 }

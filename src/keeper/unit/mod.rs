@@ -31,8 +31,8 @@ pub fn line(unit: &str) -> PathBuf {
     Path::new("/run/pkgctl/units").join(unit)
 }
 
-pub use anchor::run as run_anchor;
-pub use kill_remaining::run as run_end;
-pub use tie::run as run_tie;
+pub(crate) use anchor::run as run_anchor;
+pub(crate) use kill_remaining::run as run_end;
+pub(crate) use tie::run as run_tie;
 
-pub use crate::host::units::cgroup;
+pub(crate) use crate::host::units::cgroup;

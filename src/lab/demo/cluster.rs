@@ -72,7 +72,12 @@ impl DemoCluster {
     }
 
     /// Like [`Self::build`], without lease enforcement, so an isolated node stays active. Used to test the observer.
-    pub fn build_unleased(binary: PathBuf, nodes: &[&str], profile: Profile, progress: &dyn Fn(&str)) -> Result<Self> {
+    pub(crate) fn build_unleased(
+        binary: PathBuf,
+        nodes: &[&str],
+        profile: Profile,
+        progress: &dyn Fn(&str),
+    ) -> Result<Self> {
         Self::build_of(unleased, binary, nodes, profile, progress)
     }
 
@@ -188,7 +193,7 @@ impl DemoCluster {
     }
 
     /// Redefines where the package's program runs, and waits until it runs there.
-    pub fn run_program_on(&self, on: On) -> Result<()> {
+    pub(crate) fn run_program_on(&self, on: On) -> Result<()> {
         if self.program_on.replace(on) == on {
             return Ok(());
         }
@@ -235,7 +240,7 @@ impl DemoCluster {
     fn json(&self, node: &str, words: &[&str]) -> Option<Value> {
         let words: Vec<&str> = words.iter().copied().chain(["--json"]).collect();
         let said = self.verb(node, &words).ok()?;
-        let value: Value = said.lines().find_map(|line| serde_json::from_str(&line).ok())?;
+        let value: Value = said.lines().find_map(|line| serde_json::from_str(line).ok())?;
         (value["stale"] != true).then_some(value)
     }
 
@@ -274,7 +279,7 @@ impl DemoCluster {
     }
 
     /// Like [`Self::ledger`], from one node and without retrying.
-    pub fn ledger_of(&self, node: &str) -> Option<Vec<Value>> {
+    pub(crate) fn ledger_of(&self, node: &str) -> Option<Vec<Value>> {
         self.json(node, &["status", PACKAGE])?["events"].as_array().cloned()
     }
 

@@ -69,7 +69,7 @@ impl Fault {
     ];
 
     /// The faults injected without `--fault`.
-    pub const HANDFUL: [Fault; 6] =
+    pub(crate) const HANDFUL: [Fault; 6] =
         [Fault::PowerOff, Fault::ProgramKill, Fault::AgentKill, Fault::LinkCut, Fault::Move, Fault::Stop];
 
     /// Its name on the command line.

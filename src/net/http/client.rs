@@ -30,11 +30,11 @@ use crate::net::tls::{self, Expect, Service};
 /// How long connecting may take, TLS included.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// The default timeout for a complete response. Some requests wait for an operation to finish.
-pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
+pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
 /// The size limit of a buffered response. The longest is a whole history, whose default limit is 64 MiB.
 pub const ANSWER_MAX_BYTES: usize = 256 << 20;
 /// The size limit of one line in a streamed response.
-pub const LINE_MAX_BYTES: usize = 1 << 20;
+pub(crate) const LINE_MAX_BYTES: usize = 1 << 20;
 
 /// An HTTP request and its timeouts.
 #[derive(Clone, Debug)]

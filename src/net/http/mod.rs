@@ -24,9 +24,10 @@ mod restart_marker;
 mod server;
 mod slots;
 mod unix;
-pub mod webhook;
+pub(crate) mod webhook;
 
-pub use client::{ANSWER_TIME_MAX, CONNECT_TIME_MAX, Call, Endpoint, HttpError, HttpResponse, Lines};
+pub(crate) use client::ANSWER_TIME_MAX;
+pub use client::{CONNECT_TIME_MAX, Call, Endpoint, HttpError, HttpResponse, Lines};
 pub use hyper::Method;
 pub(crate) use login::Login;
 pub use plain::serve_plain;
@@ -35,7 +36,7 @@ pub(crate) use restart_marker::RestartMarker;
 pub(super) use server::serve_in;
 pub use server::{serve_stream, serve_unix};
 pub(super) use slots::{Slot, Slots};
-pub use unix::{ApiSocket, GROUP, SocketError};
+pub use unix::{ApiSocket, SocketError};
 
 /// The caller's identity, attached to every request as an extension.
 #[derive(Clone, Debug, PartialEq, Eq)]

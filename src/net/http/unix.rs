@@ -16,7 +16,7 @@ use tokio::net::UnixListener;
 use crate::net::socket_path::{Found, SocketFile, look};
 
 /// The group that may use the socket. Membership is equivalent to root access, because packages run programs as root.
-pub const GROUP: &str = "pkgctl";
+pub(crate) const GROUP: &str = "pkgctl";
 
 /// How long binding waits for the group lookup, which may go to LDAP. A later answer is applied when it arrives.
 const GROUP_WAIT: Duration = Duration::from_secs(1);

@@ -35,14 +35,6 @@ impl From<String> for Undelivered {
     }
 }
 
-/// Posts JSON. Any 2xx response is a success.
-///
-/// # Errors
-/// What went wrong, without the URL, which may hold a secret.
-pub async fn post(url: &str, body: Vec<u8>, within: Duration) -> Result<(), String> {
-    send(url, Payload::json(body), within, None).await.map_err(|failure| failure.why)
-}
-
 /// Posts once. `now` is needed only for a `Retry-After` date in a response that has no `Date` header.
 pub(crate) async fn send(
     url: &str,
@@ -98,6 +90,10 @@ mod tests {
     use super::*;
 
     const WITHIN: Duration = Duration::from_secs(60);
+
+    async fn post(url: &str, body: Vec<u8>, within: Duration) -> Result<(), String> {
+        send(url, Payload::json(body), within, None).await.map_err(|failure| failure.why)
+    }
 
     #[tokio::test]
     async fn credentials_become_a_header_and_a_query_needs_no_path() {

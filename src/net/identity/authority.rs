@@ -19,7 +19,7 @@ use crate::engine::{ClusterId, NodeId, WallMillis};
 use crate::package::NodeName;
 
 /// The size limit of a certificate request. pkgctl's own have about 400 bytes.
-pub const REQUEST_MAX_BYTES: usize = 8 << 10;
+pub(crate) const REQUEST_MAX_BYTES: usize = 8 << 10;
 
 /// Signs the certificates of one cluster. Its `Debug` shows no key.
 pub struct Authority {

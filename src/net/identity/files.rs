@@ -20,11 +20,11 @@ use crate::atomic_file::AtomicFile;
 use crate::bounded::{self, Limit};
 
 /// Mode of the directory.
-pub const DIR_MODE: u32 = 0o700;
+pub(crate) const DIR_MODE: u32 = 0o700;
 /// Mode of the key.
-pub const KEY_MODE: u32 = 0o600;
+pub(crate) const KEY_MODE: u32 = 0o600;
 /// The size limit for a file with a key, certificates or a secret.
-pub const PEM_LIMIT: Limit = Limit { of: "the file", bytes: 64 << 10 };
+pub(crate) const PEM_LIMIT: Limit = Limit { of: "the file", bytes: 64 << 10 };
 const CERTIFICATE_MODE: u32 = 0o644;
 
 /// The contents of a node's identity files, in PEM.
@@ -185,25 +185,13 @@ impl IdentityDir {
             Err(source) => Err(IdentityError::Io { what: "remove", path, source }),
         }
     }
-
-    /// Deletes the identity, so that the node can join again with a new one.
-    ///
-    /// # Errors
-    /// When a file cannot be removed.
-    pub fn discard(&self) -> Result<(), IdentityError> {
-        self.remove(self.pending_file())?;
-        for path in [self.certificate_file(), self.ca_file(), self.other_ca_file(), self.key_file()] {
-            self.remove(path)?;
-        }
-        Ok(())
-    }
 }
 
 /// Creates a directory, or checks that only this user can access it.
 ///
 /// # Errors
 /// [`IdentityError::Exposed`], [`IdentityError::Owner`] or [`IdentityError::Io`].
-pub fn private_dir(dir: &Path) -> Result<(), IdentityError> {
+pub(crate) fn private_dir(dir: &Path) -> Result<(), IdentityError> {
     let made = DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir);
     made.map_err(|source| IdentityError::Io { what: "create", path: dir.into(), source })?;
     let found = fs::metadata(dir);
@@ -382,14 +370,5 @@ mod tests {
             identity.replace(&IdentityFiles { other_ca: None, ..new }).unwrap();
             assert_eq!((trusted().len(), fs::read_dir(&identity.dir).unwrap().count()), (1, 3));
         }
-    }
-
-    #[test]
-    fn a_discarded_identity_is_gone() {
-        let dir = tempfile::tempdir().unwrap();
-        let identity = joined(dir.path());
-        identity.discard().unwrap();
-        identity.discard().unwrap();
-        assert!(identity.load().unwrap().is_none());
     }
 }

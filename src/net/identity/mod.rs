@@ -24,7 +24,8 @@ pub mod files;
 
 pub use authority::Authority;
 pub use credentials::{Credentials, PrivateKey};
-pub use files::{IdentityDir, PEM_LIMIT};
+pub use files::IdentityDir;
+pub(crate) use files::PEM_LIMIT;
 
 const SUFFIX: &str = "pkgctl";
 const CLIENT: &str = "client-";

@@ -107,7 +107,7 @@ async fn request_token_once(knock: Knock, secret: &SharedSecret) -> Result<JoinT
 ///
 /// # Errors
 /// [`IntroductionError`]. If the invitation was already sent, the node may have joined anyway.
-pub async fn invite<E>(
+pub(crate) async fn invite<E>(
     knock: Knock,
     secret: &SharedSecret,
     invitation: impl AsyncFnOnce() -> Result<Invitation, E>,

@@ -55,7 +55,7 @@ pub async fn serve_asker<T: Tokens>(
 }
 
 /// Reads the caller's first message and replies `Busy`, so that it retries.
-pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
+pub(crate) async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
     receive_message::<ToListener>(stream, MESSAGE_MAX_BYTES, MESSAGE_TIME_MAX).await?;
     send_message(stream, &ToCaller::Busy {}).await
 }

@@ -29,8 +29,10 @@ mod listener;
 mod refusal;
 mod waiting;
 
-pub use caller::{IntroductionError, Knock, ask_for_token, invite};
-pub use listener::{Invited, Tokens, put_off, serve_asker, serve_inviter};
+pub(crate) use caller::invite;
+pub use caller::{IntroductionError, Knock, ask_for_token};
+pub(crate) use listener::put_off;
+pub use listener::{Invited, Tokens, serve_asker, serve_inviter};
 pub use proof::{Purpose, Side, Transcript};
 pub use refusal::IN_NO_CLUSTER;
 pub use secret::{SecretError, SharedSecret};
@@ -39,9 +41,9 @@ pub use waiting::{Invitee, Waiting};
 /// Version of this protocol.
 pub const VERSION: u32 = 1;
 /// The TLS exporter label.
-pub const EXPORTER: &[u8] = b"EXPORTER-pkgctl-introduction-1";
+pub(crate) const EXPORTER: &[u8] = b"EXPORTER-pkgctl-introduction-1";
 /// The minimum time for which an introduction occupies its slot.
-pub const TIME_MIN: Duration = super::listener::JOIN_TIME_MIN;
+pub(crate) const TIME_MIN: Duration = super::listener::JOIN_TIME_MIN;
 /// The message size limit. The largest message has a token and a name.
 const MESSAGE_MAX_BYTES: usize = 4 << 10;
 /// How long either side waits for the next message.

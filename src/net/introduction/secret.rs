@@ -25,7 +25,7 @@ const PREFIX: &str = "pkgctl-secret1_";
 const CHECKSUM_BYTES: usize = 4;
 const TEXT_MAX_BYTES: usize = 200;
 /// Mode of the file.
-pub const SECRET_MODE: u32 = files::KEY_MODE;
+pub(crate) const SECRET_MODE: u32 = files::KEY_MODE;
 
 /// The secret. Its `Debug` shows nothing.
 #[derive(Clone, PartialEq, Eq)]

@@ -33,7 +33,8 @@ mod ports;
 mod server;
 
 pub use client::{JoinError, Joiner};
-pub use server::{put_off, serve};
+pub(crate) use server::put_off;
+pub use server::serve;
 
 /// The number of attempts while a member is busy, and the delay between them.
 pub(in crate::net) const BUSY_ATTEMPTS_MAX: u32 = 40;
@@ -43,9 +44,9 @@ pub(in crate::net) const BUSY_RETRY_DELAY: Duration = Duration::from_millis(500)
 pub const VERSION: u32 = 1;
 /// The version that a witness sends. Members without witness support reject it, instead of admitting a node that may
 /// own packages.
-pub const VERSION_WITNESS: u32 = 2;
+pub(crate) const VERSION_WITNESS: u32 = 2;
 /// Further addresses a node may announce.
-pub const LINKS_MAX: usize = crate::engine::network::links::LINKS_MAX;
+pub(crate) const LINKS_MAX: usize = crate::engine::network::links::LINKS_MAX;
 /// Largest message of a joiner, in bytes.
 const REQUEST_MAX_BYTES: usize = 16 << 10;
 /// Largest message of a member, in bytes; a `Welcome` lists every member.
@@ -128,12 +129,12 @@ pub struct Welcome {
 
 impl Welcome {
     /// Whether the node joined as a witness.
-    pub fn is_witness(&self) -> bool {
+    pub(crate) fn is_witness(&self) -> bool {
         self.members.iter().any(|member| member.id == self.node && member.witness)
     }
 
     /// Whether any member is a witness.
-    pub fn has_witness(&self) -> bool {
+    pub(crate) fn has_witness(&self) -> bool {
         self.members.iter().any(|member| member.witness)
     }
 }
@@ -250,7 +251,7 @@ fn probe(nonce: Nonce) -> [u8; PROBE_BYTES] {
 }
 
 /// Whether `bytes` starts like a port probe.
-pub fn is_probe(bytes: &[u8]) -> bool {
+pub(crate) fn is_probe(bytes: &[u8]) -> bool {
     bytes.starts_with(&PROBE_MAGIC)
 }
 

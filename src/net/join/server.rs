@@ -41,7 +41,7 @@ pub async fn serve<J: JoinService>(
 
 /// Replies `Busy`, so that the joiner retries. The request is read first, because closing with unread data would reset
 /// the connection before the reply arrives.
-pub async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
+pub(crate) async fn put_off(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<(), TalkError> {
     receive_message::<ToMember>(stream, REQUEST_MAX_BYTES, REQUEST_TIMEOUT).await?;
     send_message(stream, &ToJoiner::Busy {}).await
 }

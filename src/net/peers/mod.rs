@@ -32,7 +32,8 @@ mod dial;
 mod link;
 mod serve;
 
-pub use serve::{not_a_member, refuse, serve, turn_away};
+pub(crate) use serve::{not_a_member, turn_away};
+pub use serve::{refuse, serve};
 
 /// The size limit of a request or reply body. Snapshots are sent in chunks.
 pub const BODY_MAX_BYTES: usize = 8 << 20;
@@ -42,9 +43,9 @@ mod reply {
     /// Accepts a connection, or carries a reply.
     pub const OK: u8 = 0;
     /// Refuses a connection or request. The body is the reason.
-    pub const REFUSED: u8 = 1;
+    pub(crate) const REFUSED: u8 = 1;
     /// The client was removed from the cluster. The body is [`super::Removed`] as text.
-    pub const REMOVED: u8 = 2;
+    pub(crate) const REMOVED: u8 = 2;
 }
 /// Largest refusal read, in bytes.
 const REFUSAL_MAX_BYTES: usize = 4 << 10;

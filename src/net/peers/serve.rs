@@ -39,12 +39,12 @@ pub async fn refuse(stream: &mut (impl AsyncWrite + Unpin), why: &str) -> Result
 }
 
 /// Notifies a node that it was permanently removed.
-pub async fn turn_away(stream: &mut (impl AsyncWrite + Unpin), removed: Removed) -> Result<(), ConnectionError> {
+pub(crate) async fn turn_away(stream: &mut (impl AsyncWrite + Unpin), removed: Removed) -> Result<(), ConnectionError> {
     in_time(frame::write(stream, reply::REMOVED, removed.to_text().as_bytes())).await
 }
 
 /// The refusal message for a non-member.
-pub fn not_a_member(who: &Subject) -> String {
+pub(crate) fn not_a_member(who: &Subject) -> String {
     format!("{who} is not a member of this cluster")
 }
 

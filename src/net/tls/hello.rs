@@ -11,7 +11,7 @@ pub fn cluster_name(authority: &[u8; 32]) -> String {
 }
 
 /// An abbreviation of the CA's fingerprint, for display.
-pub fn short_name(authority: &[u8; 32]) -> String {
+pub(crate) fn short_name(authority: &[u8; 32]) -> String {
     cluster_name(authority)[CLUSTER.len()..][..8].to_owned()
 }
 

@@ -24,7 +24,8 @@ use crate::config::PORT_DEFAULT;
 mod hello;
 mod verifier;
 
-pub use hello::{Hello, cluster_name, short_name};
+pub(crate) use hello::short_name;
+pub use hello::{Hello, cluster_name};
 pub use verifier::Expect;
 
 /// A TLS stream that a client opened.
@@ -198,7 +199,7 @@ fn served(mut config: ServerConfig, service: Service) -> Arc<ServerConfig> {
 ///
 /// # Errors
 /// [`TlsError::Setup`].
-pub fn introduction_server() -> Result<Arc<ServerConfig>, TlsError> {
+pub(crate) fn introduction_server() -> Result<Arc<ServerConfig>, TlsError> {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(setup)?;
     let certificate = rcgen::CertificateParams::default().self_signed(&key).map_err(setup)?;
     let builder = ServerConfig::builder_with_provider(provider().into());
@@ -217,7 +218,7 @@ pub fn introduction_client() -> Result<Arc<ClientConfig>, TlsError> {
 }
 
 /// Whether a server is a node without a cluster. Unlike members, such a node does not offer [`Service::Join`].
-pub async fn is_in_no_cluster(stream: TcpStream) -> bool {
+pub(crate) async fn is_in_no_cluster(stream: TcpStream) -> bool {
     let Ok(config) = anonymous_client(verifier::MemberVerifier::any_server(), Service::Join, None) else {
         return false;
     };
@@ -264,7 +265,7 @@ pub fn client(credentials: &Credentials, service: Service, expect: Expect) -> Re
 ///
 /// # Errors
 /// [`TlsError::Setup`].
-pub fn join_client(authority_fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, TlsError> {
+pub(crate) fn join_client(authority_fingerprint: [u8; 32]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = verifier::MemberVerifier::fingerprinted(authority_fingerprint);
     anonymous_client(verifier, Service::Join, Some(&authority_fingerprint))
 }
@@ -359,7 +360,7 @@ pub(in crate::net) fn refused_certificate(error: &io::Error) -> Option<String> {
 }
 
 /// Explains an error of a TLS stream to an operator.
-pub fn explain(error: &io::Error) -> String {
+pub(crate) fn explain(error: &io::Error) -> String {
     let Some(tls) = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {
             io::ErrorKind::UnexpectedEof => "the other side closed the connection".into(),

@@ -61,7 +61,7 @@ impl<'t> Keys<'t> {
     }
 
     /// The value of a key whose name is a likely misspelling of `key`.
-    pub fn misspelt(&self, key: &str) -> Option<&'t At<DeValue<'t>>> {
+    pub(crate) fn misspelt(&self, key: &str) -> Option<&'t At<DeValue<'t>>> {
         self.table.iter().find(|(given, _)| nearest(given.get_ref(), &[key]).is_some()).map(|(_, value)| value)
     }
 
@@ -75,7 +75,7 @@ impl<'t> Keys<'t> {
     }
 
     /// A required string. `example` is a complete line for the remedy.
-    pub fn need_text(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<&'t str>> {
+    pub(crate) fn need_text(&self, key: &str, example: &str, report: &mut Diagnostics) -> Option<At<&'t str>> {
         self.need(key, example, report).and_then(|value| text(value, key, example, report))
     }
 
@@ -140,7 +140,7 @@ impl<'t> Keys<'t> {
     }
 
     /// An optional boolean.
-    pub fn truth(&self, key: &str, default: bool, report: &mut Diagnostics) -> bool {
+    pub(crate) fn truth(&self, key: &str, default: bool, report: &mut Diagnostics) -> bool {
         let Some(value) = self.get(key) else { return default };
         if let DeValue::Boolean(truth) = value.get_ref() {
             return *truth;
@@ -201,7 +201,7 @@ fn natural_units(limit: Millis) -> humantime::FormattedDuration {
 }
 
 /// The name of a value's type for messages, such as `an integer`.
-pub fn kind_of(value: &DeValue<'_>) -> &'static str {
+pub(crate) fn kind_of(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "a string",
         DeValue::Integer(_) => "an integer",

@@ -16,8 +16,8 @@ pub mod fault;
 pub mod keys;
 pub mod repair;
 pub mod report;
-pub mod sheet;
-pub mod suggest;
+pub(crate) mod sheet;
+pub(crate) mod suggest;
 
 pub use keys::{At, Keys};
 pub use report::Diagnostics;

@@ -31,7 +31,7 @@ impl Diagnostics {
     }
 
     /// Reports a missing key. `span` is the header of the table that lacks it.
-    pub fn add_missing(&mut self, span: Range<usize>, key: &str, whose: &str, example: &str) {
+    pub(crate) fn add_missing(&mut self, span: Range<usize>, key: &str, whose: &str, example: &str) {
         self.found.push(Found {
             span,
             what: format!("{whose} needs '{key}'"),

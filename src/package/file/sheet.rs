@@ -13,7 +13,7 @@ use crate::package::problem::{Problem, Problems};
 use crate::package::secret::mask_line;
 
 /// Largest file read, in bytes: a definition must fit into one log record with room to spare.
-pub const FILE_MAX_BYTES: usize = 32 << 10;
+pub(crate) const FILE_MAX_BYTES: usize = 32 << 10;
 /// Longest part of a line shown with a problem, in characters.
 const EXCERPT_MAX_CHARS: usize = 160;
 
@@ -42,7 +42,7 @@ impl Sheet {
     ///
     /// # Errors
     /// As [`Sheet::read`].
-    pub fn read_within(file: &str, text: &str, max_bytes: usize) -> Result<Self, Problems> {
+    pub(crate) fn read_within(file: &str, text: &str, max_bytes: usize) -> Result<Self, Problems> {
         Self::of(file, text, text, max_bytes)
     }
 
@@ -72,7 +72,7 @@ impl Sheet {
     }
 
     /// The 1-based line that contains a byte offset.
-    pub fn line_of(&self, offset: usize) -> usize {
+    pub(crate) fn line_of(&self, offset: usize) -> usize {
         self.starts.partition_point(|start| *start <= offset).max(1)
     }
 
@@ -122,7 +122,7 @@ pub(super) fn line_starts(text: &str) -> Vec<usize> {
 }
 
 /// The error for a file that is too large.
-pub fn too_large(file: &str, what: &str) -> Problems {
+pub(crate) fn too_large(file: &str, what: &str) -> Problems {
     let remedy = "check that this is the right file; move long scripts into separate files and refer to them by path";
     Problems { file: file.to_owned(), problems: vec![place(&[], 1, 1, 1, what, remedy)], unlisted: 0 }
 }

@@ -26,13 +26,13 @@ const SYNONYMS: &[(&str, &str)] = &[
 ];
 
 /// The word in `known` of which `given` is a synonym.
-pub fn also_called<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
+pub(crate) fn also_called<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     let is_meant = |(called, meant): &&(&str, &str)| *called == given && known.contains(meant);
     SYNONYMS.iter().find(is_meant).map(|(_, meant)| *meant)
 }
 
 /// The known word that was most likely meant, if one is near enough.
-pub fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
+pub(crate) fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
     const GIVEN_MAX_CHARS: usize = 40;
     let given = pasted::word(given).to_ascii_lowercase();
     if given.is_empty() || given.chars().count() > GIVEN_MAX_CHARS {

@@ -171,9 +171,9 @@ fn named<'t>(keys: &Keys<'t>) -> Named<'t> {
 }
 
 /// The maximum number of mount options.
-pub const OPTIONS_MAX: usize = 32;
+pub(crate) const OPTIONS_MAX: usize = 32;
 /// Longest option, in bytes.
-pub const OPTION_MAX_BYTES: usize = 100;
+pub(crate) const OPTION_MAX_BYTES: usize = 100;
 
 const MOUNT: &str = "mount = \"/srv/x\"";
 const TYPE: &str = "type = \"ext4\"";
@@ -245,7 +245,7 @@ pub fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<FilesystemResou
 }
 
 /// Whether `path` is a system directory, which must not be used as a mount point.
-pub fn is_systems_own(path: &str) -> bool {
+pub(crate) fn is_systems_own(path: &str) -> bool {
     path == "/"
         || SYSTEM_DIRECTORIES.contains(&path)
         || RESERVED_TREES.iter().any(|directory| is_below(path, directory))

@@ -134,7 +134,7 @@ impl Spec for IpResource {
 }
 
 /// Longest interface name, in bytes (the kernel's IFNAMSIZ less its NUL).
-pub const DEVICE_MAX_BYTES: usize = 15;
+pub(crate) const DEVICE_MAX_BYTES: usize = 15;
 
 const ADDRESS: &str = "address = \"10.0.0.100/24\"";
 const DEVICE: &str = "device = \"eth0\"";

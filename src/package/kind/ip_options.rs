@@ -40,7 +40,7 @@ impl Announce {
 
 /// A route that has the floating address as its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IpRoute {
+pub(crate) struct IpRoute {
     pub(crate) to: IpNet,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) via: Option<IpAddr>,

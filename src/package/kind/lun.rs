@@ -92,7 +92,7 @@ impl Spec for LunResource {
 }
 
 /// Longest path of a device or mount point, in bytes.
-pub const PATH_MAX_BYTES: usize = 512;
+pub(crate) const PATH_MAX_BYTES: usize = 512;
 
 const DEVICE: &str = "device = \"/dev/disk/by-id/wwn-0x5000c500a1b2c3d4\"";
 
@@ -124,7 +124,7 @@ pub fn device(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
 }
 
 /// Requires an absolute, normalized path, so that paths can be compared as strings.
-pub fn plain_path(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
+pub(crate) fn plain_path(given: &At<&str>, report: &mut Diagnostics) -> Option<String> {
     let path = *given.get_ref();
     let odd = |part: &str| part.is_empty() || part == "." || part == "..";
     let (what, remedy) = if !path.starts_with('/') {

@@ -2,7 +2,7 @@
 //!
 //! A kind consists of a settings type, its keys ([`Schema`]) and its behaviour ([`Spec`]). Other code does not
 //! distinguish kinds: the agent and the keeper use the mechanism ([`Hold`]), and validation uses
-//! [`Claim`](crate::package::Claim), [`Prerequisite`](crate::package::Thing) and [`Named`].
+//! [`Claim`](crate::package::Claim), [`Prerequisite`](crate::package::Prerequisite) and [`Named`].
 //!
 //! - `schema`: a kind's name and keys. `spec`: the trait that every kind implements. `hold`: the mechanisms.
 //! - `options`: the keys that several kinds share, or that the keeper does not get. `behaviour`: a kind's, adjusted by them.
@@ -30,7 +30,7 @@
 //!    kind require the `unfenced` key. Failovers wait for the owner's fence device, if any. A kind with harmless
 //!    leftovers needs its own guarantee.
 //! 3. Register the kind below, and add a table to `all.toml`.
-//! 4. Set its minimum cluster level in `src/engine/model/level.rs`, because the previous release cannot decode it.
+//! 4. The previous release cannot decode the kind, so `engine::model::level` accepts it only from the newest level.
 //! 5. Add a proptest strategy to `src/package/parse/properties.rs`, and a failover test like `tests/cluster/resources/control_scripts.rs`.
 //!    `cargo check --lib --tests --keep-going` and unit tests report omissions, except in `prop_oneof!`.
 //! 6. Update package-file.md (`cargo test --test repo docs::` prints the table), guarantees.md, compatibility.md and
@@ -71,10 +71,10 @@ mod replicated;
 mod schema;
 pub mod script;
 mod spec;
-pub mod systemd;
+pub(crate) mod systemd;
 mod verbs;
 mod verification;
-pub mod volume_group;
+pub(crate) mod volume_group;
 
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,7 @@ pub use self::health_port::HealthPortResource;
 pub use self::hold::Hold;
 pub(crate) use self::hooks::{Hook, NodeRole};
 pub use self::ip::IpResource;
-pub use self::ip_options::{Announce, IpOptions, IpRoute};
+pub use self::ip_options::{Announce, IpOptions};
 pub use self::lun::LunResource;
 pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
@@ -106,7 +106,8 @@ pub use self::references::{Given, Named};
 pub use self::replicated::{Replicated, ReplicationMode};
 pub use self::schema::{Field, Schema};
 pub use self::script::ScriptResource;
-pub use self::spec::{Guarantee, MASK, Spec, Steering, mask_arguments};
+pub use self::spec::{Guarantee, Spec, Steering};
+pub(crate) use self::spec::{MASK, mask_arguments};
 pub use self::systemd::SystemdResource;
 pub use self::verbs::{Verb, Verbs};
 pub use self::volume_group::VolumeGroupResource;

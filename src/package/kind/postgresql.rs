@@ -139,8 +139,8 @@ impl PostgresqlResource {
         self.max_lag_mb = new.max_lag_mb;
     }
 
-    /// The keys that are set and need level 4.
-    pub(crate) fn level_four_values(&self) -> Vec<(&'static str, Value)> {
+    /// The keys of the configuration and the followers that are set.
+    fn settings_and_followers(&self) -> Vec<(&'static str, Value)> {
         let mut values = self.configuration.values();
         if !self.followers.is_empty() {
             values.push(("followers", self.followers.iter().map(NodeName::as_str).collect::<Vec<_>>().into()));
@@ -208,7 +208,7 @@ impl Spec for PostgresqlResource {
         values.push(("user", self.user.as_str().into()));
         values.push(("min_copies", i64::from(self.min_copies).into()));
         values.push(("keep_wal", size_text(self.keep_wal_mb).into()));
-        values.extend(self.level_four_values());
+        values.extend(self.settings_and_followers());
         values.extend(restart_values(self.restarts, self.restart_window));
         values
     }

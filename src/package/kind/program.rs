@@ -145,17 +145,17 @@ impl Spec for ProgramResource {
 /// The default of `restarts`.
 pub const RESTARTS_DEFAULT: u32 = 3;
 /// The maximum of `restarts`.
-pub const RESTARTS_MAX: u32 = 1000;
+pub(crate) const RESTARTS_MAX: u32 = 1000;
 /// The default of `restart_window`.
 pub const RESTART_WINDOW_DEFAULT: Millis = Millis::from_secs(600);
 /// The minimum of `restart_window`.
-pub const RESTART_WINDOW_MIN: Millis = Millis::from_secs(1);
+pub(crate) const RESTART_WINDOW_MIN: Millis = Millis::from_secs(1);
 /// The maximum of `restart_window`.
-pub const RESTART_WINDOW_MAX: Millis = Millis::from_secs(7 * 24 * 3600);
+pub(crate) const RESTART_WINDOW_MAX: Millis = Millis::from_secs(7 * 24 * 3600);
 /// SIGTERM.
 pub const STOP_SIGNAL_DEFAULT: i32 = 15;
 /// The prefix of the environment variables that pkgctl sets.
-pub const OWN_PREFIX: &str = "PKG_";
+pub(crate) const OWN_PREFIX: &str = "PKG_";
 
 const COMMAND: &str = "command = [\"/usr/sbin/x\", \"-f\"]";
 const USER_MAX_BYTES: usize = 32;

@@ -6,10 +6,10 @@ use super::{CloudIpResource, Hold};
 use crate::package::{Claim, Prerequisite};
 
 /// The placeholder for a value that may be secret.
-pub const MASK: &str = "***";
+pub(crate) const MASK: &str = "***";
 
 /// Replaces all of a command's arguments with [`MASK`].
-pub fn mask_arguments(command: &mut [String]) {
+pub(crate) fn mask_arguments(command: &mut [String]) {
     command.iter_mut().skip(1).for_each(|word| MASK.clone_into(word));
 }
 

@@ -90,7 +90,7 @@ pub(crate) fn has_volume(group: &str, device: &str) -> bool {
 }
 
 /// The group of a volume as the device mapper names it: `vg1-data`, with every hyphen of a name doubled.
-pub fn group_of(mapped: &str) -> Option<String> {
+pub(crate) fn group_of(mapped: &str) -> Option<String> {
     let mut group = String::new();
     let mut rest = mapped;
     while let Some((part, after)) = rest.split_once('-') {

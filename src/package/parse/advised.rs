@@ -8,7 +8,7 @@ use crate::package::{Advice, CheckMethod, Package, check};
 
 /// Raises the timeouts that `text` omits to the longest recommendation from any node. Returns a description of each
 /// change.
-pub fn take_advice(text: &str, package: &mut Package, advice: &[Advice]) -> Vec<String> {
+pub(crate) fn take_advice(text: &str, package: &mut Package, advice: &[Advice]) -> Vec<String> {
     let Some(sheet) = reread("", text) else { return Vec::new() };
     let mut taken = Vec::new();
     let root = sheet.table();

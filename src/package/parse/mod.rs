@@ -19,7 +19,7 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub use self::advised::take_advice;
+pub(crate) use self::advised::take_advice;
 use super::file::keys::{kind_of, name};
 use super::file::sheet::too_large;
 use super::file::{Diagnostics, Keys, Sheet};
@@ -46,9 +46,9 @@ pub const KEYS: &[&str] = &[
 ];
 /// The maximum size of a definition as TOML. This bounds the log record: sled stores values of 64 KiB or more in
 /// separate files, which it never syncs.
-pub const DEFINITION_MAX_BYTES: usize = 48 << 10;
+pub(crate) const DEFINITION_MAX_BYTES: usize = 48 << 10;
 /// The maximum number of nodes in a package's list.
-pub const NODES_MAX: usize = 64;
+pub(crate) const NODES_MAX: usize = 64;
 /// The maximum number of resources in a package.
 pub const RESOURCES_MAX: usize = 64;
 
@@ -56,7 +56,7 @@ const NAME: &str = "name = \"testpkg1\"";
 const NODES: &str = "nodes = [\"n1\", \"n2\"]";
 const RESOURCE: &str = "[[resource]]";
 /// The wildcard in `nodes` for every member that may own packages.
-pub const ALL_NODES: &str = "*";
+pub(crate) const ALL_NODES: &str = "*";
 
 /// Parses a package file. `file_name` is used only in messages.
 ///
@@ -79,7 +79,7 @@ pub fn parse(file_name: &str, text: &str) -> Result<Package, Problems> {
 ///
 /// # Errors
 /// As [`parse`].
-pub fn parse_definition(text: &str) -> Result<Package, Problems> {
+pub(crate) fn parse_definition(text: &str) -> Result<Package, Problems> {
     read(Sheet::read_within("definition", text, DEFINITION_MAX_BYTES)?)
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn name_in(text: &str) -> Option<PackageName> {
 
 /// The valid part of a file that [`parse`] refuses, for checking on the nodes. Returns `None` if it has no valid nodes
 /// or no valid resources. `name` is used if the file has no valid name.
-pub fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
+pub(crate) fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
     let sheet = Sheet::read("", text).ok()?;
     let table = sheet.table();
     let draft = draft(&Keys::new(table.get_ref(), 0..0, "a package"), &mut Diagnostics::default());
@@ -117,7 +117,7 @@ pub fn parse_sound_part(text: &str, name: &PackageName) -> Option<Package> {
 
 /// Combines a file's own problems with the nodes' findings, each at its position. Returns `None` if there are none.
 /// `found` pairs each finding with the nodes that reported it, and `strangers` are listed nodes that are not members.
-pub fn located(
+pub(crate) fn located(
     file_name: &str,
     text: &str,
     found: &[(String, NodeProblem)],

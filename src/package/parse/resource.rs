@@ -19,12 +19,12 @@ pub const KEYS: &[&str] = &["kind", "name", "on", "start_timeout", "stop_timeout
 /// The minimum timeout. With less, load alone could make an operation time out.
 pub const TIMEOUT_MIN: Millis = Millis(100);
 /// The maximum timeout. No operator would wait longer for a result.
-pub const TIMEOUT_MAX: Millis = Millis::from_secs(24 * 3600);
+pub(crate) const TIMEOUT_MAX: Millis = Millis::from_secs(24 * 3600);
 
 const KIND: &str = "kind = \"ip\" or kind = \"program\"";
 
 /// Whether `key` is valid in some resource but not at the top level, where it is therefore just misplaced.
-pub fn is_key(key: &str) -> bool {
+pub(crate) fn is_key(key: &str) -> bool {
     let is_known = KEYS.contains(&key) || kind::KINDS.iter().any(|kind| kind.has(key));
     is_known && !super::KEYS.contains(&key)
 }
@@ -39,7 +39,7 @@ pub struct Read {
 }
 
 /// Reads all resources of a file, in order.
-pub fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
+pub(crate) fn read_all(tables: Vec<Keys<'_>>, report: &mut Diagnostics) -> Vec<Read> {
     let names = names(&tables, report);
     let named: Vec<_> =
         tables.iter().map(|keys| kind_of_table(keys).map_or_default(|kind| (kind.named)(keys))).collect();

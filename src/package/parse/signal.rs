@@ -25,10 +25,10 @@ const SIGNALS: &[(&str, i32)] = &[
 const REALTIME: std::ops::RangeInclusive<i32> = 34..=64;
 
 /// The remedy for an invalid signal.
-pub const REMEDY: &str = "write a name like \"SIGTERM\", \"INT\" or \"QUIT\", \"SIGRTMIN+3\", or its number";
+pub(crate) const REMEDY: &str = "write a name like \"SIGTERM\", \"INT\" or \"QUIT\", \"SIGRTMIN+3\", or its number";
 
 /// Looks up a signal by name, with or without `SIG`. Returns `None` unless it is a valid stop signal.
-pub fn by_name(name: &str) -> Option<i32> {
+pub(crate) fn by_name(name: &str) -> Option<i32> {
     let upper = name.to_ascii_uppercase();
     let short = upper.trim_prefix("SIG");
     if let Some(offset) = short.strip_prefix("RTMIN") {
@@ -43,7 +43,7 @@ pub fn by_name(name: &str) -> Option<i32> {
 }
 
 /// Returns `number` if it is a valid stop signal.
-pub fn by_number(number: i32) -> Option<i32> {
+pub(crate) fn by_number(number: i32) -> Option<i32> {
     (REALTIME.contains(&number) || SIGNALS.iter().any(|(_, known)| *known == number)).then_some(number)
 }
 

@@ -17,7 +17,7 @@ use crate::raft::store::writer::Done;
 const READ_MAX: u64 = 256;
 
 /// The store as openraft sees it.
-pub struct RaftLog<Rt> {
+pub(crate) struct RaftLog<Rt> {
     store: LogStore,
     _runtime: PhantomData<fn() -> Rt>,
 }

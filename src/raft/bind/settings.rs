@@ -15,13 +15,13 @@ const APPEND_ENTRIES: u64 = 256;
 const WRITE_ENTRIES: u64 = 1024;
 
 /// Timeout of an append request with entries, which includes the follower's disk sync.
-pub fn append_within(profile: Profile) -> Duration {
+pub(crate) fn append_within(profile: Profile) -> Duration {
     2 * profile.election().1
 }
 
 /// How long a restarted voter neither votes nor campaigns, except in a leadership transfer: an old leader may still
 /// trust a lease that it gave.
-pub fn quiet_after_restart(profile: Profile) -> Duration {
+pub(crate) fn quiet_after_restart(profile: Profile) -> Duration {
     profile.election().1
 }
 

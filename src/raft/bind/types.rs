@@ -29,14 +29,14 @@ pub type LogEntry = openraft::Entry<Committed, EntryPayload<Proposal, Members>>;
 /// Openraft's membership.
 pub type Members = openraft::impls::Membership<u64, Member>;
 /// Openraft's membership with its log position.
-pub type StoredMembers = openraft::StoredMembership<Committed, Members>;
+pub(crate) type StoredMembers = openraft::StoredMembership<Committed, Members>;
 /// Openraft's description of a snapshot.
-pub type SnapshotMeta = openraft::SnapshotMeta<Committed, Members>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<Committed, Members>;
 /// Openraft's snapshot.
-pub type RaftSnapshot = openraft::Snapshot<Committed, Members, SnapshotFile>;
+pub(crate) type RaftSnapshot = openraft::Snapshot<Committed, Members, SnapshotFile>;
 
 /// Openraft's types on a given runtime.
-pub struct Types<Rt>(PhantomData<fn() -> Rt>);
+pub(crate) struct Types<Rt>(PhantomData<fn() -> Rt>);
 
 /// A command as the payload of an openraft entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -113,7 +113,7 @@ pub fn mark(id: LogId) -> LogMark {
 }
 
 /// Converts to openraft's log ID.
-pub fn log_id(mark: LogMark) -> LogId {
+pub(crate) fn log_id(mark: LogMark) -> LogId {
     LogId { leader_id: mark.term.into(), index: mark.index }
 }
 
@@ -123,7 +123,7 @@ pub fn vote(vote: &RaftVote) -> Vote {
 }
 
 /// Converts to openraft's vote.
-pub fn vote_of(vote: Vote) -> RaftVote {
+pub(crate) fn vote_of(vote: Vote) -> RaftVote {
     let leader_id = LeaderId { term: vote.term, voted_for: vote.node.0 };
     RaftVote { leader_id, committed: vote.committed }
 }
@@ -140,7 +140,7 @@ pub fn membership(from: &Members) -> Membership {
 ///
 /// # Errors
 /// When a voter is not a member, which cannot happen if openraft created the membership.
-pub fn membership_of(from: &Membership) -> Result<Members, String> {
+pub(crate) fn membership_of(from: &Membership) -> Result<Members, String> {
     if from.configs.is_empty() {
         return Ok(Members::default());
     }
@@ -163,7 +163,7 @@ pub fn record(entry: LogEntry) -> LogRecord {
 ///
 /// # Errors
 /// When the membership is invalid.
-pub fn entry_of(record: &LogRecord) -> Result<LogEntry, String> {
+pub(crate) fn entry_of(record: &LogRecord) -> Result<LogEntry, String> {
     let payload = match &record.payload {
         Payload::Blank => EntryPayload::Blank,
         Payload::Command(command) => EntryPayload::Normal(Proposal(command.clone())),
@@ -176,7 +176,7 @@ pub fn entry_of(record: &LogRecord) -> Result<LogEntry, String> {
 ///
 /// # Errors
 /// When the membership is invalid.
-pub fn stored_membership(head: &SnapshotHead) -> Result<StoredMembers, String> {
+pub(crate) fn stored_membership(head: &SnapshotHead) -> Result<StoredMembers, String> {
     let at = head.membership_at.map(log_id);
     Ok(StoredMembers::new(at, membership_of(&head.membership)?))
 }
@@ -185,7 +185,7 @@ pub fn stored_membership(head: &SnapshotHead) -> Result<StoredMembers, String> {
 ///
 /// # Errors
 /// When the membership is invalid.
-pub fn snapshot_of(snapshot: SnapshotFile) -> Result<RaftSnapshot, String> {
+pub(crate) fn snapshot_of(snapshot: SnapshotFile) -> Result<RaftSnapshot, String> {
     let head = &snapshot.head;
     let meta = SnapshotMeta { last_log_id: head.last.map(log_id), last_membership: stored_membership(head)? };
     Ok(RaftSnapshot { meta, snapshot })

@@ -26,7 +26,7 @@ use crate::raft::record::Vote;
 /// The identity's file in a node's state directory.
 pub const IDENTITY_FILE: &str = "node.json";
 /// The store's directory in a node's state directory.
-pub const STORE_DIR: &str = "raft";
+pub(crate) const STORE_DIR: &str = "raft";
 /// Permissions of the files that the store creates.
 pub(super) const FILE_MODE: u32 = 0o600;
 /// Extension of a file that is still being written.
@@ -119,7 +119,7 @@ pub fn create<T: Table>(dir: &Path, identity: Identity, disk: Arc<dyn Disk>) -> 
 ///
 /// # Errors
 /// As for [`create`].
-pub fn create_with<T: Table>(
+pub(crate) fn create_with<T: Table>(
     dir: &Path,
     identity: Identity,
     disk: Arc<dyn Disk>,
@@ -197,7 +197,11 @@ pub fn write_file(path: &Path, bytes: &[u8], disk: &dyn Disk) -> io::Result<()> 
 ///
 /// # Errors
 /// As for [`write_file`], and any error of `fill`.
-pub fn replace_file(path: &Path, disk: &dyn Disk, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
+pub(crate) fn replace_file(
+    path: &Path,
+    disk: &dyn Disk,
+    fill: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<File> {
     // The file is private, because a snapshot contains the cluster's keys.
     let new = AtomicFile::via(path, &path.with_added_extension(TEMPORARY), FILE_MODE)?;
     fill(new.file())?;

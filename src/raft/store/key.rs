@@ -9,7 +9,7 @@ use crate::raft::record::LogRecord;
 
 /// Largest value stored. sled keeps up to 17 values in a page and writes pages of more than 128 KiB into files that it
 /// never syncs; 17 of these stay below that.
-pub const PART_BYTES: usize = 7 << 10;
+pub(crate) const PART_BYTES: usize = 7 << 10;
 
 /// Key of the store's identity record.
 pub const ABOUT: &[u8] = b"about";
@@ -69,7 +69,7 @@ pub fn entry(index: u64, part: u16) -> Vec<u8> {
 }
 
 /// Whether two writes affect parts of the same entry.
-pub fn same_entry(one: &Write, other: &Write) -> bool {
+pub(crate) fn same_entry(one: &Write, other: &Write) -> bool {
     let index = |write: &Write| {
         let (Write::Put(key, _) | Write::Delete(key)) = write;
         match place(key) {

@@ -197,7 +197,7 @@ impl LogStore {
     ///
     /// # Errors
     /// When the store has failed or is closed.
-    pub fn write_committed(&self) -> io::Result<()> {
+    pub(crate) fn write_committed(&self) -> io::Result<()> {
         self.queue_committed(false)
     }
 
@@ -296,7 +296,7 @@ impl LogStore {
     }
 
     /// The size of the log after `index`, or of the whole log if `None`.
-    pub fn size_after(&self, index: Option<u64>) -> LogSize {
+    pub(crate) fn size_after(&self, index: Option<u64>) -> LogSize {
         let memory = self.memory();
         let start = index.map_or(0, |index| memory.place(index + 1));
         let end = memory.entries.len();
@@ -305,7 +305,7 @@ impl LogStore {
 
     /// The index to purge up to so that the log through `covered` keeps at most `entries` entries and `bytes` bytes.
     /// `None` if it is already within both limits.
-    pub fn beyond(&self, covered: u64, entries: u64, bytes: u64) -> Option<u64> {
+    pub(crate) fn beyond(&self, covered: u64, entries: u64, bytes: u64) -> Option<u64> {
         let memory = self.memory();
         let end = memory.place(covered + 1);
         let least = end.saturating_sub(usize::try_from(entries).unwrap_or(usize::MAX));
@@ -320,7 +320,7 @@ impl LogStore {
     }
 
     /// Whether nothing was ever written.
-    pub fn is_unused(&self) -> bool {
+    pub(crate) fn is_unused(&self) -> bool {
         let memory = self.memory();
         memory.vote.is_none() && memory.last().is_none()
     }
@@ -339,7 +339,7 @@ impl LogStore {
 
     /// Lets the log begin at any index, for openraft's suite. Such a store is refused when it is opened again.
     #[cfg(test)]
-    pub fn with_any_start(mut self) -> Self {
+    pub(crate) fn with_any_start(mut self) -> Self {
         self.any_start = true;
         self
     }

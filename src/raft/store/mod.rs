@@ -35,10 +35,10 @@ use disk::Disk;
 
 /// The key-value engine of this build.
 #[cfg(not(feature = "store-redb"))]
-pub type Chosen = sled::SledTable;
+pub(crate) type Chosen = sled::SledTable;
 /// The key-value engine of this build.
 #[cfg(feature = "store-redb")]
-pub type Chosen = redb::RedbTable;
+pub(crate) type Chosen = redb::RedbTable;
 
 /// One change of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]

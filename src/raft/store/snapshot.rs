@@ -62,7 +62,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn read_at(&self, at: u64, most: usize) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_at(&self, at: u64, most: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.bytes.saturating_sub(at)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; most.min(left)];
         self.file.read_exact_at(&mut bytes, at)?;

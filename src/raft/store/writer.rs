@@ -19,11 +19,11 @@ use super::tail::{Tail, TailFile};
 use super::{Table, Write};
 
 /// Maximum number of queued operations. Exceeding it indicates a hung disk and fails the store.
-pub const QUEUE_MAX: usize = 65_536;
+pub(crate) const QUEUE_MAX: usize = 65_536;
 /// Maximum size of a group, excluding its last operation; see `sled::SEGMENT_BYTES`.
-pub const GROUP_BYTES: usize = 128 << 10;
+pub(crate) const GROUP_BYTES: usize = 128 << 10;
 /// Deletions per step of a truncation.
-pub const TRUNCATED_AT_ONCE: usize = 64;
+pub(crate) const TRUNCATED_AT_ONCE: usize = 64;
 /// The size charged to a group for one deletion of a truncation, which makes the engine rewrite a page.
 const DELETE_COST_BYTES: usize = GROUP_BYTES / TRUNCATED_AT_ONCE;
 /// Bytes of purged values that every group may delete; small, so that purging barely delays a commit. A larger group
@@ -102,7 +102,7 @@ impl WriterQueue {
     ///
     /// # Errors
     /// When the store is closed.
-    pub fn check_open(&self) -> io::Result<()> {
+    pub(crate) fn check_open(&self) -> io::Result<()> {
         if self.messages.is_closed() { Err(closed()) } else { Ok(()) }
     }
 
@@ -201,7 +201,7 @@ impl<T: Table> Writer<T> {
     }
 
     /// Runs the writer as a task, with a simulated `latency` per commit.
-    pub fn spawn_task<Rt: AsyncRuntime>(self, latency: Duration) {
+    pub(crate) fn spawn_task<Rt: AsyncRuntime>(self, latency: Duration) {
         let run = async move {
             let mut writer = self;
             loop {

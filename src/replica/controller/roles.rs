@@ -145,7 +145,7 @@ impl<'a, D: Driver> Controller<'a, D> {
 
     async fn stop_within_limit(&mut self) -> Result<()> {
         let shared = self.shared;
-        // An agent of 0.6.0 sends no guidance, and limits every action by the start timeout.
+        // Until the agent has sent its guidance, the start timeout limits every action.
         let stop_timeout = shared.inputs.borrow().guidance.as_ref().map(|guidance| guidance.stop_timeout.duration());
         let limit = stop_timeout.unwrap_or(shared.timeout.get());
         let interruption = async {

@@ -75,7 +75,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 
-pub use self::adoption::run as adopter_main;
+pub(crate) use self::adoption::run as adopter_main;
 use self::archive::Archiver;
 pub(super) use self::directory::digest;
 use self::disk::Disk;

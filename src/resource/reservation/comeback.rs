@@ -19,7 +19,7 @@ pub enum PathOutcome {
 
 /// The state machine that recovers one path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Comeback {
+pub(crate) struct Comeback {
     key: ReservationKey,
     path: usize,
     stage: Stage,
@@ -105,7 +105,7 @@ impl Comeback {
 ///
 /// # Errors
 /// A command failed. The path is blocked and may be registered, so the caller must retry.
-pub fn come_back(lun: &mut impl Gated, path: usize, key: ReservationKey) -> Result<PathOutcome, PrFault> {
+pub(crate) fn come_back(lun: &mut impl Gated, path: usize, key: ReservationKey) -> Result<PathOutcome, PrFault> {
     let mut coming = Comeback::new(path, key);
     loop {
         match coming.step(lun) {

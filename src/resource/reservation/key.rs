@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{ClusterId, NodeId, Token};
 
 /// The most significant byte of every pkgctl key.
-pub const TAG: u8 = 0xB7;
+pub(crate) const TAG: u8 = 0xB7;
 /// The largest token that fits into a key. Reaching it takes 20 months at 10,000 log entries per second, or 17 years at
 /// 1,000.
-pub const TOKEN_MAX: Token = Token((1 << TOKEN_BITS) - 1);
+pub(crate) const TOKEN_MAX: Token = Token((1 << TOKEN_BITS) - 1);
 
 const TOKEN_BITS: u32 = 39;
 const HEIR: u64 = 1 << TOKEN_BITS;
@@ -83,12 +83,12 @@ impl ReservationKey {
     }
 
     /// Whether this is a pkgctl key with the heir bit set.
-    pub fn is_heir(self) -> bool {
+    pub(crate) fn is_heir(self) -> bool {
         self.meaning().is_some() && self.0 & HEIR != 0
     }
 
     /// Whether both keys belong to the same ownership, ignoring the heir bit.
-    pub fn is_of(self, other: ReservationKey) -> bool {
+    pub(crate) fn is_of(self, other: ReservationKey) -> bool {
         self == other || (self.meaning().is_some() && self.heir() == other.heir())
     }
 
@@ -99,7 +99,7 @@ impl ReservationKey {
     }
 
     /// The token of `other`, if both keys belong to the same cluster.
-    pub fn sibling(self, other: ReservationKey) -> Option<Token> {
+    pub(crate) fn sibling(self, other: ReservationKey) -> Option<Token> {
         let own = self.meaning()?;
         let other = other.meaning()?;
         (own.cluster == other.cluster).then_some(other.token)

@@ -8,7 +8,7 @@ use super::{Abort, PrFault, ReservationKey, Reservations, StepOutcome};
 
 /// The state machine that releases a LUN.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct GiveUp {
+pub(crate) struct GiveUp {
     key: ReservationKey,
     stage: Stage,
 }

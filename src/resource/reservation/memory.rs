@@ -11,7 +11,7 @@ pub struct Nexus(pub u8);
 
 /// A simulated LUN.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MemoryLun {
+pub(crate) struct MemoryLun {
     registered: BTreeMap<Nexus, ReservationKey>,
     holder: Option<(Nexus, ReservationKind)>,
     /// Paths that have failed.
@@ -50,7 +50,7 @@ impl MemoryLun {
     }
 
     /// Fails or restores a path. Its registration is not affected.
-    pub fn set_dead(&mut self, nexus: Nexus, dead: bool) {
+    pub(crate) fn set_dead(&mut self, nexus: Nexus, dead: bool) {
         if dead {
             self.dead.insert(nexus)
         } else {
@@ -59,7 +59,7 @@ impl MemoryLun {
     }
 
     /// Whether the path is in use and the LUN would accept a write over it.
-    pub fn may_write(&self, nexus: Nexus) -> bool {
+    pub(crate) fn may_write(&self, nexus: Nexus) -> bool {
         if self.dead.contains(&nexus) || self.blocked.contains(&nexus) {
             return false;
         }
@@ -82,7 +82,7 @@ impl MemoryLun {
     }
 
     /// Whether a node uses a path.
-    pub fn is_used(&self, nexus: Nexus) -> bool {
+    pub(crate) fn is_used(&self, nexus: Nexus) -> bool {
         !self.dead.contains(&nexus) && !self.blocked.contains(&nexus)
     }
 

@@ -4,21 +4,23 @@
 //! - [`key`]: encodes an ownership as a reservation key.
 //! - [`take`]: acquires a LUN, one command at a time. [`leave`]: releases it.
 //! - [`comeback`]: registers a path that recovers while the LUN is owned.
-//! - [`memory`]: an in-memory LUN for tests.
+//! - `memory`: an in-memory LUN for tests.
 
-pub mod comeback;
+pub(crate) mod comeback;
 pub mod key;
 pub mod leave;
-pub mod memory;
+#[cfg(test)]
+pub(crate) mod memory;
 pub mod take;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
-pub use comeback::{Comeback, PathOutcome, come_back};
+pub use comeback::PathOutcome;
+pub(crate) use comeback::come_back;
 pub use key::ReservationKey;
-pub use leave::{GiveUp, give_up};
+pub use leave::give_up;
 pub use take::{Policy, StepOutcome, Take, TakeError, take};
 
 /// The kinds of reservations, numbered as in `<linux/pr.h>`, which is not how SCSI numbers them.
@@ -41,12 +43,12 @@ pub enum ReservationKind {
 
 impl ReservationKind {
     /// The kind with this number in `<linux/pr.h>`.
-    pub fn of_linux(number: u32) -> Option<Self> {
+    pub(crate) fn of_linux(number: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as u32 == number)
     }
 
     /// The kind with this SCSI type code (SPC, "persistent reservation types").
-    pub fn of_scsi(number: u8) -> Option<Self> {
+    pub(crate) fn of_scsi(number: u8) -> Option<Self> {
         let scsi = [1, 3, 5, 6, 7, 8];
         scsi.iter().position(|known| *known == number).map(|at| Self::ALL[at])
     }

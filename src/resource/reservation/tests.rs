@@ -4,6 +4,8 @@
 use std::assert_matches;
 use std::collections::BTreeSet;
 
+use super::comeback::Comeback;
+use super::leave::GiveUp;
 use super::memory::{MemoryLun, Nexus};
 use super::take::ROUNDS_MAX;
 use super::*;

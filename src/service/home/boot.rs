@@ -39,7 +39,7 @@ const SHOW_MAX_BYTES: u64 = 64 << 10;
 const UNITS: [&str; 2] = ["pkgctl-keeper.service", "pkgctl-agent.service"];
 
 /// `pkgctl first-boot`.
-pub fn first_boot(args: &GlobalOptions, verb: &FirstBoot) -> ExitCode {
+pub(crate) fn first_boot(args: &GlobalOptions, verb: &FirstBoot) -> ExitCode {
     block_on(args, async { boot(args, &verb.dir).await })
 }
 

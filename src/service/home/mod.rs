@@ -29,7 +29,8 @@ mod settings;
 mod supervise;
 mod witness;
 
-pub use boot::{first_boot, start, stop};
+pub(crate) use boot::first_boot;
+pub use boot::{start, stop};
 pub use serve::run;
 pub use witness::witness;
 

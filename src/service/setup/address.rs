@@ -38,7 +38,7 @@ pub fn own(port: u16) -> Result<SocketAddr, Failed> {
 }
 
 /// The configuration file of another cluster manager that uses this address as a floating IP, if any.
-pub fn floating_ip_config(address: IpAddr) -> Option<&'static str> {
+pub(crate) fn floating_ip_config(address: IpAddr) -> Option<&'static str> {
     let moves = |(path, names): &(&'static str, Names)| {
         let text = bounded::read_text(Path::new(path), FILE_LIMIT).ok()?;
         names(&text, address).then_some(*path)

@@ -5,7 +5,7 @@ use std::process::Command;
 
 /// A firewall that blocks ports by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Firewall {
+pub(crate) enum Firewall {
     Firewalld,
     Ufw,
 }

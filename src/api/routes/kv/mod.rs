@@ -22,7 +22,7 @@ use crate::api::route::Route;
 use crate::api::types::kv::TXN_TEXT_MAX_BYTES;
 use crate::engine::kv::VALUE_MAX_BYTES;
 
-pub use read::{APPLIED, CREATED, REVISION};
+pub(crate) use read::APPLIED;
 pub(super) use save::saved;
 
 pub(super) fn routes<D: Backend>() -> Router<D> {

@@ -17,11 +17,11 @@ use crate::engine::LogIndex;
 use crate::engine::kv::{Item, Key, Range, Tree, Value};
 
 /// Header with the log index of the key's last write.
-pub const REVISION: HeaderName = HeaderName::from_static("x-pkgctl-revision");
+pub(crate) const REVISION: HeaderName = HeaderName::from_static("x-pkgctl-revision");
 /// Header with the log index at which the key was created.
-pub const CREATED: HeaderName = HeaderName::from_static("x-pkgctl-created");
+pub(crate) const CREATED: HeaderName = HeaderName::from_static("x-pkgctl-created");
 /// Header with the last log index that the response reflects.
-pub const APPLIED: HeaderName = HeaderName::from_static("x-pkgctl-applied");
+pub(crate) const APPLIED: HeaderName = HeaderName::from_static("x-pkgctl-applied");
 
 /// Default number of items per page.
 const LIMIT_DEFAULT: usize = 1000;

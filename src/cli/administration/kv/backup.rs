@@ -79,7 +79,7 @@ struct End {
 }
 
 /// Writes a file line by line.
-pub struct BackupWriter {
+pub(crate) struct BackupWriter {
     sum: Context,
     keys: u64,
 }

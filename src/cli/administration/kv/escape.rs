@@ -6,7 +6,7 @@ use crate::display_control::is_display_control;
 const QUOTED_MAX_BYTES: usize = 200;
 
 /// Whether the bytes are UTF-8 without control characters other than newline and tab.
-pub fn is_plain(bytes: &[u8]) -> bool {
+pub(crate) fn is_plain(bytes: &[u8]) -> bool {
     let harmless = |c: char| !c.is_control() || matches!(c, '\n' | '\t');
     std::str::from_utf8(bytes).is_ok_and(|text| text.chars().all(harmless))
 }

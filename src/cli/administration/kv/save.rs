@@ -18,7 +18,7 @@ use crate::engine::kv::Range;
 use crate::net::http::Lines;
 
 /// A streamed snapshot of a key range.
-pub struct Saved {
+pub(crate) struct Saved {
     /// The first line of the response.
     pub head: KvSaved,
     lines: Lines,
@@ -186,7 +186,11 @@ fn empty(dir: &str) -> String {
 
 /// Saves all keys of this node's local state, which works without quorum. `alone_after` is the index at which the node
 /// was forced standalone, if it was.
-pub async fn save_local_keys(client: &Client, path: &Path, alone_after: Option<LogIndex>) -> Result<Head, Failed> {
+pub(crate) async fn save_local_keys(
+    client: &Client,
+    path: &Path,
+    alone_after: Option<LogIndex>,
+) -> Result<Head, Failed> {
     let saved = Saved::of(client, Route::LeaveKeys.into()).await?;
     let mut head = saved.file_head(String::new());
     head.alone_after = alone_after;

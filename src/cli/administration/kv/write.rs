@@ -54,7 +54,7 @@ pub async fn unset(client: &Client, out: &Out, verb: &Unset) -> Result<(), Faile
 }
 
 /// `pkgctl kv noop`: a transaction without conditions and changes; its revision is the entry's index.
-pub async fn noop(client: &Client, out: &Out) -> Result<(), Failed> {
+pub(crate) async fn noop(client: &Client, out: &Out) -> Result<(), Failed> {
     let done = carry_out(client, Txn::default().into()).await?;
     out.say(&done.revision.to_string());
     out.value(&serde_json::json!({"index": done.revision}));
@@ -76,7 +76,7 @@ async fn unset_range(client: &Client, out: &Out, range: Range, which: &str, owne
 }
 
 /// `pkgctl kv if K OP V set NEW`.
-pub async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Failed> {
+pub(crate) async fn change_if(client: &Client, out: &Out, verb: &If) -> Result<(), Failed> {
     let key = verb.key.clone();
     let when = vec![Condition { key: key.clone(), test: Test::Value(verb.sign, verb.value.clone().into()) }];
     let then = match (verb.act, &verb.new) {

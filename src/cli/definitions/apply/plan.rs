@@ -123,7 +123,7 @@ async fn stored(client: &Client) -> Result<Stored, Failed> {
     let mut stored = Stored::new();
     for view in status.packages {
         let mut detail = show::stored(client, &view.name).await?;
-        detail.definition = detail.definition.as_written();
+        detail.definition = detail.definition.into_written();
         stored.insert(view.name, detail);
     }
     Ok(stored)

@@ -46,7 +46,6 @@ pub(super) struct Survey {
     pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
     /// The copies of replicated resources.
     pub replicas: Vec<ReplicaView>,
-    /// Empty if the agent is older than 0.4.0.
     pub verdicts: Vec<ReadinessView>,
     /// For each package, a standby that it has never run on and that the planner would move it to.
     pub test_moves: BTreeMap<PackageName, NodeName>,

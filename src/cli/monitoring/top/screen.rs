@@ -200,7 +200,7 @@ impl Screen {
     }
 
     /// The index of the selected package in the list.
-    pub fn selected_index(&self) -> usize {
+    pub(crate) fn selected_index(&self) -> usize {
         self.listed().iter().position(|package| Some(&package.name) == self.selected.as_ref()).unwrap_or(0)
     }
 

@@ -230,7 +230,7 @@ impl Log {
         self.state.packages[&p1()].owner.as_ref().map(|o| (o.node, o.token))
     }
 
-    pub fn event_kinds(&self, since: LogIndex) -> Vec<&str> {
+    pub(crate) fn event_kinds(&self, since: LogIndex) -> Vec<&str> {
         self.state.events.iter().filter(|e| e.index > since).map(|e| e.what.as_str()).collect()
     }
 }

@@ -14,7 +14,7 @@ use crate::engine::{HolderTime, NodeId, Nonce, SessionId, SetId};
 use crate::package::Millis;
 
 /// Maximum number of sends that are remembered. The oldest is evicted first, and its acks are then ignored.
-pub const SENDS_MAX: usize = 256;
+pub(crate) const SENDS_MAX: usize = 256;
 
 /// Why a holder has abandoned its session, which it never renews again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ impl Holder {
     }
 
     /// Requests `ttl` from the next renewal on. The current deadline does not change.
-    pub fn ask_for(&mut self, ttl: Millis, renew_every: Duration, now: HolderTime) {
+    pub(crate) fn ask_for(&mut self, ttl: Millis, renew_every: Duration, now: HolderTime) {
         if ttl < self.ttl {
             let until = now + self.length();
             // An even longer ttl may have been requested shortly before.
@@ -169,7 +169,7 @@ impl Holder {
     }
 
     /// The largest seq sent.
-    pub fn last_seq(&self) -> u64 {
+    pub(crate) fn last_seq(&self) -> u64 {
         self.last_seq
     }
 

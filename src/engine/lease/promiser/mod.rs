@@ -24,9 +24,9 @@ use crate::package::Millis;
 /// Maximum number of tracked sessions. Each node has at most one live session; any others are newer than the known log.
 pub const LINES_MAX: usize = 1024;
 /// Maximum number of pending `Ask` requests per session.
-pub const PARKED_MAX: usize = 16;
+pub(crate) const PARKED_MAX: usize = 16;
 /// Rule 11: the minimum interval between requests for a new incarnation.
-pub const VOTER_UP_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const VOTER_UP_EVERY: Duration = Duration::from_secs(10);
 /// A session that is not in the known log may be evicted after this long without a renewal, because every promise to it
 /// has expired by then.
 const UNKNOWN_RETENTION: Duration = TTL_MAX.duration();

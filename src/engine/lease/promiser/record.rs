@@ -68,22 +68,22 @@ impl SessionRecord {
         self.timed = timed;
     }
 
-    pub fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         self.fence.is_some()
     }
 
     /// Called for a new incarnation. Earlier agreements no longer count, so the fence is unnecessary (rule 11).
-    pub fn clear_fence(&mut self) {
+    pub(crate) fn clear_fence(&mut self) {
         self.fence = None;
     }
 
-    pub fn renewed_within(&self, now: VoterTime, time: Duration) -> bool {
+    pub(crate) fn renewed_within(&self, now: VoterTime, time: Duration) -> bool {
         now.since(self.renewed_at) < time
     }
 
     /// Rule 6a: records `seq`, and returns whether it exceeds all earlier ones. This rejects replays, and also copies
     /// that arrive over a second link; the reply to the first copy is sent over every link.
-    pub fn accept_seq(&mut self, seq: u64) -> bool {
+    pub(crate) fn accept_seq(&mut self, seq: u64) -> bool {
         let newer = Some(seq) > self.highest_seq;
         self.highest_seq = self.highest_seq.max(Some(seq));
         newer
@@ -92,7 +92,7 @@ impl SessionRecord {
     /// Records a renewal or query, and returns whether an unresponsive session has recovered. Only a renewal counts as
     /// recovery: a holder that queries lacks a majority, and its lease will lapse (rule 8a). Both show that a fenced
     /// session is still alive (rule 11).
-    pub fn record_contact(&mut self, now: VoterTime, renews: Option<Millis>) -> bool {
+    pub(crate) fn record_contact(&mut self, now: VoterTime, renews: Option<Millis>) -> bool {
         let half = self.ttl.duration() / 2;
         if let Some(fence) = &mut self.fence {
             let since = fence.arrivals.filter(|(_, last)| now.since(*last) <= half).map_or(now, |(first, _)| first);
@@ -113,7 +113,7 @@ impl SessionRecord {
 
     /// Returns the time since the last renewal if a report is due. Reports repeat every ttl/4, because a restarted
     /// agent has missed the earlier ones.
-    pub fn report_silence(&mut self, now: VoterTime) -> Option<Duration> {
+    pub(crate) fn report_silence(&mut self, now: VoterTime) -> Option<Duration> {
         if !self.registered || now < self.silence_due() {
             return None;
         }
@@ -125,21 +125,21 @@ impl SessionRecord {
         self.reported_at.unwrap_or(self.renewed_at) + self.ttl.duration() / 4
     }
 
-    pub fn queue_ask(&mut self, now: VoterTime, requester: NodeId) {
+    pub(crate) fn queue_ask(&mut self, now: VoterTime, requester: NodeId) {
         if self.parked.len() < PARKED_MAX || self.parked.contains_key(&requester) {
             self.parked.insert(requester, now);
         }
     }
 
     /// Drops each `Ask` that was not repeated within ttl/2.
-    pub fn drop_stale_asks(&mut self, now: VoterTime) {
+    pub(crate) fn drop_stale_asks(&mut self, now: VoterTime) {
         let half = self.ttl.duration() / 2;
         self.parked.retain(|_, requested_at| now.since(*requested_at) <= half);
     }
 
     /// Rule 10: if an `Ask` is pending and the session may expire, fences the session and then returns the nodes to
     /// answer.
-    pub fn agree(&mut self, now: VoterTime, up_since: VoterTime, rules: &Rules) -> Vec<NodeId> {
+    pub(crate) fn agree(&mut self, now: VoterTime, up_since: VoterTime, rules: &Rules) -> Vec<NodeId> {
         let lapsed = now >= self.may_agree_at(up_since, rules);
         if self.parked.is_empty() || !self.registered || !lapsed {
             return Vec::new();
@@ -156,7 +156,7 @@ impl SessionRecord {
     }
 
     /// Rule 11: whether the fenced session has kept sending for longer than its ttl plus `jitter`.
-    pub fn outlives_its_fence(&self, now: VoterTime, jitter: Duration) -> bool {
+    pub(crate) fn outlives_its_fence(&self, now: VoterTime, jitter: Duration) -> bool {
         let half = self.ttl.duration() / 2;
         let arrivals = self.fence.and_then(|fence| fence.arrivals);
         arrivals

@@ -37,7 +37,7 @@ pub enum Duty {
 /// A cheap summary of the inputs to a [`Duty`]. The agent compares it whenever it reads the state, and rebuilds the
 /// duty only if it has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grounds {
+pub(crate) struct Grounds {
     pub token: Token,
     session: SessionId,
     /// The entry that stored the definition.
@@ -99,12 +99,12 @@ impl Grounds {
     }
 
     /// Whether the resources must be stopped.
-    pub fn yields(self) -> bool {
+    pub(crate) fn yields(self) -> bool {
         self.yields
     }
 
     /// A copy that also requires a stop if `yields` is true.
-    pub fn or_yields(self, yields: bool) -> Self {
+    pub(crate) fn or_yields(self, yields: bool) -> Self {
         Self { yields: self.yields || yields, ..self }
     }
 }
@@ -120,7 +120,7 @@ pub fn duty(state: &State, node: NodeId, session: SessionId, entry: &PackageEntr
 }
 
 /// The duty of `node` for the package's every-node resources, which need no ownership.
-pub fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Duty {
+pub(crate) fn duty_everywhere(state: &State, node: NodeId, entry: &PackageEntry) -> Duty {
     let (Some(_), Some(member)) = (Grounds::everywhere(state, node, entry), state.nodes.get(&node)) else {
         return Duty::None;
     };
@@ -183,7 +183,7 @@ fn is_target_occupied(state: &State, entry: &PackageEntry) -> bool {
 }
 
 /// Why the owner must stop the package, including because of unmet dependencies.
-pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
+pub(crate) fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     if let Some(reason) = reason_to_leave(state, node, entry) {
         return Some(reason);
     }
@@ -198,7 +198,7 @@ pub fn reason_to_stop(state: &State, node: NodeId, entry: &PackageEntry) -> Opti
 }
 
 /// Why the package must leave its owner, ignoring dependencies and dependents.
-pub fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
+pub(crate) fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry) -> Option<String> {
     match entry.desired {
         Desired::Halted => return Some("the package was stopped everywhere".to_owned()),
         Desired::Running => {}

@@ -35,10 +35,12 @@ mod warnings;
 pub(crate) use self::duty::why_stopped;
 pub use self::external::UnitActivity;
 pub(crate) use self::external::UnitCheck;
-pub use duty::{Duty, Grounds, duty, duty_everywhere, reason_to_leave, reason_to_stop};
+pub use duty::{Duty, duty};
+pub(crate) use duty::{Grounds, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;
 pub use health::CheckResult;
-pub use transitions::{Course, Turn};
+pub(crate) use transitions::Course;
+pub use transitions::Turn;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -145,13 +147,13 @@ impl Report {
 }
 
 /// The delay before a failed stop is retried.
-pub const STOP_RETRY: Duration = Duration::from_secs(2);
+pub(crate) const STOP_RETRY: Duration = Duration::from_secs(2);
 
 /// The delay before a start is retried after a refusal or lapse. It lets the end of the session be reported first.
-pub const REFUSED_RETRY: Duration = Duration::from_millis(100);
+pub(crate) const REFUSED_RETRY: Duration = Duration::from_millis(100);
 
 /// How long starts may be refused before another node is tried, because the lease may never be granted.
-pub const REFUSED_MAX: Duration = Duration::from_secs(5);
+pub(crate) const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 /// How often lost storage is restarted in place before another node is tried.
 const LOSSES_MAX: u32 = 3;
@@ -163,7 +165,7 @@ const COUNTED_WITHIN: Duration = Duration::from_secs(600);
 
 /// Supervises one package on this node.
 #[derive(Clone, Debug, Default)]
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     duty: Duty,
     stage: Stage,
     /// The package would return to its previous owner if this start failed.
@@ -298,13 +300,15 @@ impl Supervisor {
         self.work.as_ref().map_or_default(up)
     }
 
-    /// The next action, if one is due and can begin. Call it until it returns `None`.
-    pub fn next(&mut self, now: VoterTime) -> Option<Action> {
+    #[cfg(test)]
+    pub(crate) fn next(&mut self, now: VoterTime) -> Option<Action> {
         self.next_within(now, true)
     }
 
-    /// Like [`Self::next`], but defers starts unless `may_start`. A start's timeout begins only when it is returned.
-    pub fn next_within(&mut self, now: VoterTime, may_start: bool) -> Option<Action> {
+    /// The next action that is due and can begin. Call it until it returns `None`.
+    ///
+    /// Starts are deferred unless `may_start`. A start's timeout begins only when it is returned.
+    pub(crate) fn next_within(&mut self, now: VoterTime, may_start: bool) -> Option<Action> {
         self.held_back = false;
         self.end_overdue(now);
         self.end_pauses(now);
@@ -363,7 +367,7 @@ impl Supervisor {
     }
 
     /// Whether a start is due but was deferred by [`Self::next_within`].
-    pub fn is_held_back(&self) -> bool {
+    pub(crate) fn is_held_back(&self) -> bool {
         self.held_back
     }
 
@@ -415,7 +419,7 @@ impl Supervisor {
     }
 
     /// Whether no resources are supervised and no action is in progress.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.work.is_none() && self.busy.is_none()
     }
 

@@ -28,7 +28,7 @@ impl Turn {
 
 /// Tracks the states of resources, and buffers their transitions until they are reported.
 #[derive(Clone, Debug, Default)]
-pub struct Course {
+pub(crate) struct Course {
     /// Each resource's last state, and when it entered that state.
     seen: BTreeMap<ResourceName, (ResourceState, VoterTime)>,
     /// The resources that are being stopped because their health checks failed.

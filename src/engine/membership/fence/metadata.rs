@@ -8,7 +8,7 @@ use super::{FenceAction, FenceDevice};
 use crate::package::file::suggest::{choice, nearest};
 
 /// Maximum size of the metadata; about ten times that of the largest known agent.
-pub const METADATA_MAX_BYTES: usize = 256 << 10;
+pub(crate) const METADATA_MAX_BYTES: usize = 256 << 10;
 /// Maximum number of parameters that are parsed.
 const PARAMETERS_MAX: usize = 500;
 const END: &str = "</resource-agent>";

@@ -24,19 +24,19 @@ use crate::engine::{Feature, LogIndex, NodeId, SessionId, State, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
 
 /// Maximum number of options per device.
-pub const OPTIONS_MAX: usize = 64;
+pub(crate) const OPTIONS_MAX: usize = 64;
 /// Longest name or value of an option, and longest path of an agent, in bytes.
-pub const OPTION_MAX_BYTES: usize = 1024;
+pub(crate) const OPTION_MAX_BYTES: usize = 1024;
 /// Minimum timeout of one action. No fence agent could work with less.
 pub const TIMEOUT_MIN: Millis = Millis::from_secs(1);
 /// Maximum timeout of one action.
-pub const TIMEOUT_MAX: Millis = Millis::from_secs(600);
+pub(crate) const TIMEOUT_MAX: Millis = Millis::from_secs(600);
 /// Default timeout of one action.
 pub const TIMEOUT_DEFAULT: Millis = Millis::from_secs(60);
 /// Pause after the first attempt that failed; each further one doubles it, up to [`RETRY_MAX`].
-pub const RETRY_FIRST: Millis = Millis::from_secs(5);
+pub(crate) const RETRY_FIRST: Millis = Millis::from_secs(5);
 /// Longest pause between two attempts.
-pub const RETRY_MAX: Millis = Millis::from_secs(80);
+pub(crate) const RETRY_MAX: Millis = Millis::from_secs(80);
 pub(crate) const BACKOFF: Backoff = Backoff { first: RETRY_FIRST.duration(), max: RETRY_MAX.duration() };
 /// How a node is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
@@ -86,7 +86,7 @@ impl FenceDevice {
     }
 
     /// Masks this device's secrets in `text`.
-    pub fn censor(&self, text: &str) -> String {
+    pub(crate) fn censor(&self, text: &str) -> String {
         let secrets: Vec<String> = self.options.iter().flat_map(|(name, value)| secrets_of(name, value)).collect();
         strike(text, secrets.iter().map(String::as_str))
     }
@@ -213,7 +213,7 @@ pub enum FenceOutcome {
 impl State {
     /// Whether the package must wait for fencing when its owner's session expires: a resource may outlive the lease,
     /// the node has a fence device, and no attempt that began after the session's registration has succeeded.
-    pub fn must_fence(&self, package: &PackageName, node: NodeId, session: SessionId) -> bool {
+    pub(crate) fn must_fence(&self, package: &PackageName, node: NodeId, session: SessionId) -> bool {
         // The owner may still run an older definition.
         let unenforced = self.packages.get(package).is_some_and(|entry| {
             let was = self.was_unenforced.get(package) == Some(&entry.last_token);
@@ -228,7 +228,7 @@ impl State {
     }
 
     /// The nodes that are to be fenced: packages wait for it, or an operator ordered it.
-    pub fn to_be_fenced(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn to_be_fenced(&self) -> BTreeSet<NodeId> {
         let ordered = self.fencing.iter().filter(|(_, fencing)| fencing.ordered.is_some()).map(|(node, _)| *node);
         self.awaiting.values().map(|awaiting| awaiting.node).chain(ordered).collect()
     }
@@ -241,7 +241,7 @@ impl State {
     }
 
     /// The packages that wait until a node is fenced.
-    pub fn waiting_for(&self, node: NodeId) -> Vec<&PackageName> {
+    pub(crate) fn waiting_for(&self, node: NodeId) -> Vec<&PackageName> {
         self.awaiting.iter().filter(|(_, awaiting)| awaiting.node == node).map(|(package, _)| package).collect()
     }
 
@@ -252,7 +252,7 @@ impl State {
     }
 
     /// If the package awaits fencing, a message with the progress and the remedy.
-    pub fn fence_wait(&self, package: &PackageName) -> Option<String> {
+    pub(crate) fn fence_wait(&self, package: &PackageName) -> Option<String> {
         let awaiting = self.awaiting.get(package)?;
         let node = self.name_of(awaiting.node);
         let confirm = format!("if you have verified that {node} is off, run `pkgctl fence confirm {node}`");

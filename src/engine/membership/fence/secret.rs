@@ -4,18 +4,18 @@ use std::cmp::Reverse;
 use std::ops::Range;
 
 /// Displayed in place of a secret.
-pub const MASK: &str = "********";
+pub(crate) const MASK: &str = "********";
 /// Separates a URL's scheme from its authority.
 const SCHEME_END: &str = "://";
 
 /// Whether an option's value is never shown.
-pub fn is_secret(option: &str) -> bool {
+pub(crate) fn is_secret(option: &str) -> bool {
     // Agents' metadata does not say which options are secret.
     crate::package::secret::is_secret_name(option)
 }
 
 /// The secrets in an option's value.
-pub fn secrets_of(option: &str, value: &str) -> Vec<String> {
+pub(crate) fn secrets_of(option: &str, value: &str) -> Vec<String> {
     if is_secret(option) {
         return vec![value.to_owned()];
     }
@@ -60,7 +60,7 @@ pub(crate) fn shown_if_harmless(option: &str, value: &str) -> String {
 
 /// Masks `secrets` and all URL passwords in `text`. Longer secrets go first, so that a secret that contains another one
 /// is masked completely.
-pub fn strike<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn strike<'a>(text: &str, secrets: impl Iterator<Item = &'a str>) -> String {
     let mut secrets: Vec<&str> = secrets.filter(|secret| !secret.is_empty()).collect();
     secrets.sort_by_key(|secret| Reverse(secret.len()));
     let struck = secrets.into_iter().fold(text.to_owned(), |text, secret| text.replace(secret, MASK));

@@ -55,7 +55,7 @@ pub enum Obstacle {
 impl Obstacle {
     /// A copy with its strings truncated for storage in the state.
     #[must_use]
-    pub fn clipped(&self) -> Self {
+    pub(crate) fn clipped(&self) -> Self {
         match self {
             Obstacle::Stopped { by } => Obstacle::Stopped { by: clip(by) },
             Obstacle::Failed { reason } => Obstacle::Failed { reason: clip(reason) },

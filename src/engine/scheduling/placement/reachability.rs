@@ -10,7 +10,7 @@ use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
 
 /// Why the package could not serve clients on `node` even if it ran there.
-pub fn cannot_serve(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
+pub(crate) fn cannot_serve(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     no_link(state, entry, node)
         .or_else(|| everywhere::trouble(entry, node))
         .or_else(|| no_ping(state, entry, node))
@@ -19,7 +19,7 @@ pub fn cannot_serve(state: &State, entry: &PackageEntry, node: NodeId) -> Option
 }
 
 /// Describes a dead interface on `node` that carries one of the package's addresses, or the loss of its `listen` network.
-pub fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
+pub(crate) fn no_link(state: &State, entry: &PackageEntry, node: NodeId) -> Option<String> {
     if let Some(why) = state.interfaces.get(&node).and_then(|dead| dead.needed_by(&entry.definition)) {
         return Some(why);
     }

@@ -53,7 +53,7 @@ impl Batch {
     }
 
     /// Like [`Batch::push`], for a table that may belong to another version of pkgctl.
-    pub fn push_for_all(
+    pub(crate) fn push_for_all(
         &mut self,
         what: &'static str,
         family: NetfilterProtoFamily,
@@ -67,7 +67,7 @@ impl Batch {
     }
 
     /// Marks a point at which an oversized batch may be split into transactions.
-    pub fn seam(&mut self) {
+    pub(crate) fn seam(&mut self) {
         self.seams.push(self.steps.len());
     }
 
@@ -195,7 +195,7 @@ impl Nft {
     ///
     /// # Errors
     /// See [`BatchError`].
-    pub fn commit_and(&mut self, batch: &Batch, mut each: impl FnMut()) -> Result<(), BatchError> {
+    pub(crate) fn commit_and(&mut self, batch: &Batch, mut each: impl FnMut()) -> Result<(), BatchError> {
         let longest = self.socket.longest_message();
         let max_bytes = if batch.avoids_splitting { longest } else { longest.min(TRANSACTION_BYTES) };
         let mut waiting: Vec<Encoded> = Vec::new();

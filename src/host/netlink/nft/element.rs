@@ -10,8 +10,9 @@ use netlink_packet_netfilter::nftables::{
 };
 
 use super::batch::Batch;
+pub use super::layout::LEASE;
+pub(crate) use super::layout::PERMIT;
 use super::layout::{ETHERTYPE_ARP, IPV4, IPV6};
-pub use super::layout::{LEASE, PERMIT};
 use super::{FAMILIES, TABLE};
 
 /// Adds a permit. Fails if one exists.
@@ -74,7 +75,7 @@ pub fn revoke() -> [Batch; FAMILIES.len()] {
 }
 
 /// Blocks all addresses in one table, which may belong to an earlier version.
-pub fn revoke_all(family: Family) -> Batch {
+pub(crate) fn revoke_all(family: Family) -> Batch {
     let mut batch = Batch::default();
     batch.push_for_all("block all floating addresses", family, 0, flush(LEASE));
     batch

@@ -56,7 +56,7 @@ pub fn meta(key: MetaKey) -> Expression {
 }
 
 /// Loads packet metadata after the four bytes already loaded, forming a concatenated key.
-pub fn meta_behind_four_bytes(key: MetaKey) -> Expression {
+pub(crate) fn meta_behind_four_bytes(key: MetaKey) -> Expression {
     meta_into(Register::Reg32_01, key)
 }
 
@@ -65,19 +65,19 @@ fn meta_into(register: Register, key: MetaKey) -> Expression {
 }
 
 /// Matches if the packet's metadata equals `value`.
-pub fn meta_is(key: MetaKey, value: &[u8]) -> [Expression; 2] {
+pub(crate) fn meta_is(key: MetaKey, value: &[u8]) -> [Expression; 2] {
     [meta(key), compare(Operator::Equal, value)]
 }
 
 /// Matches a random `percent` of the packets.
-pub fn by_chance(percent: u8) -> [Expression; 2] {
+pub(crate) fn by_chance(percent: u8) -> [Expression; 2] {
     let share = u64::from(u32::MAX) * u64::from(percent.min(100)) / 100;
     // Registers are compared byte by byte from the first, as big-endian numbers.
     [meta(MetaKey::PseudoRandom), compare(Operator::LessThan, &u32::try_from(share).unwrap_or(u32::MAX).to_be_bytes())]
 }
 
 /// Matches if the bytes at `offset` equal `value`.
-pub fn payload_is(base: Base, offset: u32, value: &[u8]) -> [Expression; 2] {
+pub(crate) fn payload_is(base: Base, offset: u32, value: &[u8]) -> [Expression; 2] {
     [payload(base, offset, u32::try_from(value.len()).unwrap_or(0)), compare(Operator::Equal, value)]
 }
 
@@ -107,7 +107,7 @@ pub(super) fn compare(operator: Operator, value: &[u8]) -> Expression {
 }
 
 /// Matches if the loaded value is in the set.
-pub fn is_in(set: &str) -> Expression {
+pub(crate) fn is_in(set: &str) -> Expression {
     Expressions::Lookup(vec![Lookup::Set(set.into()), Lookup::SourceRegister(Register::Reg1)]).into()
 }
 

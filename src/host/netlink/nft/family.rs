@@ -25,7 +25,7 @@ pub(super) struct Kernel {
 
 impl Kernel {
     /// Whether the guard uses `family` on this kernel.
-    pub fn guards(self, family: NetfilterProtoFamily) -> bool {
+    pub(crate) fn guards(self, family: NetfilterProtoFamily) -> bool {
         match family {
             NetfilterProtoFamily::ARP => !self.lacks_arp,
             NetfilterProtoFamily::NetDev => self.lacks_arp,
@@ -34,7 +34,7 @@ impl Kernel {
     }
 
     /// Whether the kernel supports `family`.
-    pub fn supports(self, family: NetfilterProtoFamily) -> bool {
+    pub(crate) fn supports(self, family: NetfilterProtoFamily) -> bool {
         match family {
             NetfilterProtoFamily::ARP => !self.lacks_arp,
             NetfilterProtoFamily::NetDev => !self.lacks_netdev,

@@ -21,7 +21,7 @@ const HOMES: &str = "homes";
 /// The set whose elements unblock the open addresses.
 pub const LEASE: &str = "lease";
 /// The set whose element authorises a first grant. Only the `inet` table needs it, because a batch spans all tables.
-pub const PERMIT: &str = "permit";
+pub(crate) const PERMIT: &str = "permit";
 
 /// Chains through which packets to and from a guarded address go.
 const ENTERING: &str = "entering";

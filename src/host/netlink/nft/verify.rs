@@ -62,7 +62,7 @@ impl Nft {
     ///
     /// # Errors
     /// As [`Nft::holds`].
-    pub fn inherit(&mut self, shape: &Shape) -> Result<bool, NetlinkError> {
+    pub(crate) fn inherit(&mut self, shape: &Shape) -> Result<bool, NetlinkError> {
         let found = self.tables_and_handles()?;
         self.own_handles = found.into_iter().filter_map(|(family, handle)| Some((u8::from(family), handle?))).collect();
         self.holds(shape)

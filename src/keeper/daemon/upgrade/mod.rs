@@ -12,7 +12,8 @@
 
 mod state;
 
-pub use state::{FORMAT, Inherited};
+pub(crate) use state::FORMAT;
+pub use state::Inherited;
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsString};

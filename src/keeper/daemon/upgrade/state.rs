@@ -15,7 +15,7 @@ use crate::keeper::daemon::storages::StoragesState;
 
 /// The version of [`Inherited`] and of the protocols on its descriptors, and of nothing else. A binary that does not
 /// support it declines before the upgrade begins.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// The keeper's complete state. Descriptors are stored as numbers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
