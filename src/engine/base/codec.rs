@@ -48,10 +48,13 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 /// # Errors
 /// [`DecodeError::Form`] when the bytes are not such a value.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    // rmp-serde limits the depth of nesting, and trusts no declared length.
-    T::deserialize(&mut rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable())
-        .map_err(|e| DecodeError::Form(e.to_string()))
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
+    deserializer.set_max_depth(DEPTH_MAX);
+    T::deserialize(&mut deserializer).map_err(|e| DecodeError::Form(e.to_string()))
 }
+
+/// The deepest nesting that is decoded. No stored type comes close, and rmp-serde's default can overflow a thread's stack.
+pub(crate) const DEPTH_MAX: usize = 128;
 
 /// Encodes a value for disk: version, CRC-32, value.
 pub fn seal<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {

@@ -41,7 +41,9 @@ pub fn write<T: Serialize>(value: &T, file: &File, disk: &dyn Disk) -> io::Resul
 pub fn read<T: DeserializeOwned>(file: &File) -> io::Result<T> {
     check(file)?;
     let from = BufReader::with_capacity(BUFFER_BYTES, OffsetReader { file, at: ENVELOPE_BYTES as u64 });
-    match T::deserialize(&mut rmp_serde::Deserializer::new(from).with_human_readable()) {
+    let mut deserializer = rmp_serde::Deserializer::new(from).with_human_readable();
+    deserializer.set_max_depth(crate::engine::base::codec::DEPTH_MAX);
+    match T::deserialize(&mut deserializer) {
         Ok(value) => Ok(value),
         // A disk that fails is no evidence of a damaged file.
         Err(decode::Error::InvalidMarkerRead(error) | decode::Error::InvalidDataRead(error))
