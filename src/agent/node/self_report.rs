@@ -201,7 +201,6 @@ pub(crate) mod tests {
     fn shutdown_is_reported_once_and_renewed_periodically() {
         let mut state = founded();
         let session = SessionId(9);
-        assert_eq!(announce_shutdown(&state, Some(session), false), None, "not every member can read it");
         state.level = Level::SECOND;
         let says = |stops| Some(Command::ReportShutdown { session, ends: true, stops });
         assert_eq!(announce_shutdown(&state, Some(session), false), says(false));

@@ -29,7 +29,7 @@ export function showFindings(overview) {
  * @param {Overview} overview
  * @returns {Finding[]}
  */
-function listed({ findings, packages }) {
+function listed({ findings = [], packages }) {
   const missed = new Set(packages.filter((one) => one.missed).map((one) => one.name));
   const isShown = (/** @type {Finding} */ { kind, subject }) =>
     kind === "package" ||

@@ -424,7 +424,7 @@ mod tests {
         let all = include_str!("../../package/kind/all.toml");
         assert_eq!(definition_level(&crate::package::parse("all.toml", all).unwrap()), Level::SEVENTH);
         for resource in [
-            "kind = 'redis'\ncache = true",
+            "kind = 'redis'\nconfig = '/etc/redis/redis.conf'\ncache = true",
             "kind = 'volume_group'\ngroup = 'vg'\nunfenced = true\nfailover_without_fencing = true",
         ] {
             let text = format!("name = 'p'\nnodes = ['n']\n[[resource]]\n{resource}");

@@ -358,7 +358,7 @@ pub mod tests {
             "nodes": [node("n1", Some(5)), node("n2", Some(6)), node("n3", None)],
         });
         serde_json::from_value(json!({
-            "node": "n1", "stale": false, "headline": {"health": "down", "sentence": "Unavailable: b (failing over)"},
+            "node": "n1", "stale": false, "findings": [], "headline": {"health": "down", "sentence": "Unavailable: b (failing over)"},
             "cluster": cluster, "packages": packages.iter().map(package).collect::<Vec<_>>(),
         }))
         .unwrap()

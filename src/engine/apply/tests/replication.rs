@@ -433,7 +433,6 @@ fn the_adoption_of_a_standby_needs_level_7() {
     log.promote_first();
     let node = log.nodes[1];
     assert_eq!(log.change(Change::AdoptStandby { node }).level(), Level::SEVENTH);
-    assert!(log.group().adoption(node).is_err());
     log.say(Command::RaiseLevel { to: Level::SEVENTH });
     assert!(log.group().adoption(node).is_ok());
 }

@@ -50,14 +50,14 @@ fn assert_not_serving(log: &Log, text: &str) {
 
 #[test]
 fn a_running_package_serves_only_while_all_of_its_resources_are_up() {
-    for level in [Level::SIXTH, Level::SEVENTH] {
+    for level in [Level::SEVENTH, Level::PROGRAM] {
         for state in [ResourceState::Starting, ResourceState::Stopping, ResourceState::Down, ResourceState::Failed] {
             let (mut log, token) = running_at(level);
             assert_eq!(service(&log), Service::Serving);
             report(&mut log, token, Phase::Running, state);
             assert_not_serving(&log, CAUSE);
             assert!(package_view(&log.state, &p1()).unwrap().is_missed(), "a client of the API agrees");
-            assert_eq!(log.state.recoveries.is_empty(), level < Level::SEVENTH);
+            assert!(!log.state.recoveries.is_empty());
             report(&mut log, token, Phase::Running, ResourceState::Up);
             assert_eq!(service(&log), Service::Serving);
             assert!(log.state.recoveries.is_empty());

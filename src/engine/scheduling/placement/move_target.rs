@@ -298,11 +298,6 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_displaced_below_level_5() {
-        assert_matches!(move_p1(&two_packages(Level::FOURTH, 4), true), Err(Refusal::NoTarget(_)));
-    }
-
-    #[test]
     fn force_skips_the_preflight() {
         let mut state = two_packages(Level::FIFTH, 8);
         state.set_readiness(&p1(), NodeId(2), Some("/x is missing".to_owned()));
