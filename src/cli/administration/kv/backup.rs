@@ -177,9 +177,13 @@ fn read_line(from: &mut impl BufRead, limit: Limit) -> io::Result<Option<Vec<u8>
     match from.take(limit.bytes as u64 + 1).read_line(&mut line)? {
         0 => Ok(None),
         bytes if bytes > limit.bytes => Err(TooLarge { limit, size: None }.into()),
+        // With a line break, a record that is cut short would look invalid instead of truncated.
+        _ if !line.ends_with('\n') => Ok(Some(line.into_bytes())),
         _ => Ok(Some(format!("{}\n", line.trim_end_matches(['\r', '\n'])).into_bytes())),
     }
 }
+
+const TEXT_REMEDY: &str = "a backup is UTF-8 text, so convert it, or unpack it with a tool such as gunzip";
 
 fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_bytes: u64) -> Result<Backup, String> {
     let mut from = BufReader::new(DecodeReaderBytesBuilder::new().build(from));
@@ -195,8 +199,8 @@ fn read_format(from: impl BufRead, expected: &str, line_limit: Limit, tree_max_b
         }
     };
     let mut sum = Context::new(&SHA256);
-    let first = next()?.map_or_default(|(_, line)| line);
-    let bad_header = |e: serde_json::Error| format!("line 1 is not a backup header: {e}");
+    let first = next().map_err(|why| format!("{why}; {TEXT_REMEDY}"))?.map_or_default(|(_, line)| line);
+    let bad_header = |e: serde_json::Error| format!("line 1 is not a backup header: {e}; {TEXT_REMEDY}");
     let Outline { format, version, cluster, dir, revision, keys } =
         serde_json::from_slice(&first).map_err(bad_header)?;
     let head = Head { format, version, ..Head::new(cluster, dir, revision, keys) };
@@ -388,6 +392,13 @@ mod tests {
         let more = [saved(&[], ""), b"{}\n".to_vec()].concat();
         assert!(read(&*more).unwrap_err().contains("unexpected data after"));
         assert!(read(&b"PNG"[..]).unwrap_err().starts_with("line 1"));
+    }
+
+    #[test]
+    fn a_truncated_or_compressed_backup_gets_a_remedy() {
+        let whole = saved(&[("a", b"1")], "");
+        assert!(read(&whole[..whole.len() - 20]).unwrap_err().contains("truncated"));
+        assert!(read(&b"\x1f\x8b\x08\x00"[..]).unwrap_err().ends_with(TEXT_REMEDY));
     }
 
     /// An infinite stream of valid lines.
