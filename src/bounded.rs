@@ -90,9 +90,14 @@ pub(crate) fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
 pub(crate) fn read_open_text(file: &File, limit: Limit) -> io::Result<String> {
     match decode(file, limit)? {
         (text, false) => Ok(text),
-        // The message never quotes the file, which may hold a secret.
-        (_, true) => Err(io::Error::new(ErrorKind::InvalidData, "the file is not UTF-8 text; save it as UTF-8")),
+        (text, true) => Err(not_utf8(&text, char::REPLACEMENT_CHARACTER)),
     }
+}
+
+/// Names the first line with this character. It never quotes the file, which may hold a secret.
+fn not_utf8(text: &str, invalid: char) -> io::Error {
+    let line = text.lines().take_while(|line| !line.contains(invalid)).count() + 1;
+    io::Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8 text; save the file as UTF-8"))
 }
 
 /// Like [`read_open_text`], but replaces malformed bytes with U+FFFD.
@@ -113,6 +118,10 @@ fn decode(file: &File, limit: Limit) -> io::Result<(String, bool)> {
     let text = text.replace("\r\n", "\n");
     if text.len() > limit.bytes {
         return Err(TooLarge { limit, size: Some(text.len() as u64) }.into());
+    }
+    // UTF-32, and UTF-16 without a byte order mark, decode to text that is full of NUL.
+    if text.contains('\0') {
+        return Err(not_utf8(&text, '\0'));
     }
     Ok((text, is_malformed))
 }
@@ -205,8 +214,11 @@ mod tests {
         for bytes in [text.into(), marked.into(), utf16(&windows, u16::to_le_bytes), utf16(text, u16::to_be_bytes)] {
             assert_eq!(read(&bytes).unwrap(), text);
         }
-        for bytes in [&b"a = 'Caf\xe9'"[..], b"\xff\xfea\0b"] {
-            assert_eq!(read(bytes).unwrap_err().to_string(), "the file is not UTF-8 text; save it as UTF-8");
+        for (bytes, line) in
+            [(&b"\na = 'Caf\xe9'"[..], 2), (b"\xff\xfea\0b", 1), (b"a\0", 1), (b"\xff\xfe\0\0a\0\0\0", 1)]
+        {
+            let expected = format!("line {line} is not UTF-8 text; save the file as UTF-8");
+            assert_eq!(read(bytes).unwrap_err().to_string(), expected);
         }
     }
 }
