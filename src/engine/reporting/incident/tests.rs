@@ -145,6 +145,16 @@ fn a_crash_is_a_restart_until_the_limit_makes_it_a_failover() {
 }
 
 #[test]
+fn an_update_that_fails_twice_in_the_same_way_is_mentioned_once() {
+    let mut incidents = Incidents::default();
+    for line in RUNS.into_iter().chain(["9000 taken_over n2", "9010 update_failed n2", "9020 update_failed n2"]) {
+        incidents.read(&event(line));
+    }
+    let why = incidents.finish().pop().unwrap().why;
+    assert_eq!(why.matches("the update failed").count(), 1, "{why}");
+}
+
+#[test]
 fn downtime_starts_at_the_first_failed_check() {
     let ill = "9000 ill n1: web failed 3000 0";
     let moved = ["9010 moving_unreached n2", "9030 released n1: ip down 5 2", "9030 moved n2"];

@@ -351,7 +351,8 @@ impl PackageTracker {
         let kind = event.stored_kind();
         if let Some(open) = self.stage.incident_mut() {
             if kind == EventKind::UpdateFailed && open.why.len() < TEXT_MAX_BYTES {
-                open.why = format!("{}; the update failed: {}", open.why, event.why);
+                let failure = format!("; the update failed: {}", event.why);
+                open.why = format!("{}{failure}", open.why.trim_suffix(failure.as_str()));
             }
             return None;
         }
