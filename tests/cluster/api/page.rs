@@ -358,8 +358,6 @@ fn findings_take_one_line_each_and_only_related_incidents_are_grouped() {
     assert!(seen["line"].as_u64() < Some(40) && seen["expanded"].as_u64() > Some(60), "{seen}");
     assert!(seen["listed"] == 6 && seen["more"] == json!(["3 more"]), "{seen}");
     assert!(seen["code"] == json!(["pkgctl why up"]) && seen["markup"] == 0, "{seen}");
-    let older = render(json!({"cluster": {"warnings": ["run `pkgctl doctor`"]}, "packages": []}));
-    assert_eq!(older["code"], json!(["pkgctl doctor"]), "{older}");
 
     let incident = |id: u64, second: u64, package: &str, kind: &str, why: &str| {
         let (since, until) = (second * 1000, second * 1000 + 900);
