@@ -17,6 +17,7 @@ use pkgctl::engine::model::state::{
     Cluster, DatagramKey, Desired, Eligibility, Ending, Node, Ownership, PackageEntry, Phase, PhaseReport, Session,
     State, VoterLife,
 };
+use pkgctl::engine::model::state::{ResourceReport, ResourceState};
 use pkgctl::engine::network::interfaces::DeadInterfaces;
 use pkgctl::engine::reporting::event::Timeline;
 use pkgctl::engine::reporting::reason::Reason;
@@ -147,6 +148,18 @@ impl Script {
                 let (node, condition) = (self.id(name), condition_of(condition));
                 let note = note.join(" ");
                 let report = LocalReport { condition, since: self.seen.wall, resources: vec![], note };
+                self.entry(package).every_node.insert(node, report);
+            }
+            ["service", package, "has-just-started", "on", name] => {
+                let node = self.id(name);
+                let name = ResourceName::new("proxy").unwrap();
+                let resources = vec![ResourceReport { name, state: ResourceState::Up, detail: String::new() }];
+                let report = LocalReport {
+                    condition: LocalHealth::Starting,
+                    since: self.seen.wall,
+                    resources,
+                    note: String::new(),
+                };
                 self.entry(package).every_node.insert(node, report);
             }
             ["service", package, "on-every-node", "within", ms] => {

@@ -122,6 +122,15 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
     }
 }
 
+/// Whether the every-node resources on `node` are up after their first start, and only have to stay up to count as healthy.
+pub(crate) fn has_just_started(entry: &PackageEntry, node: NodeId) -> bool {
+    entry.every_node.get(&node).is_some_and(|report| {
+        report.condition == LocalHealth::Starting
+            && !report.resources.is_empty()
+            && report.resources.iter().all(|resource| resource.state == ResourceState::Up)
+    })
+}
+
 /// The total start timeout of the every-node resources. Placement waits at most this long for a healthy node.
 pub(crate) fn first_start(entry: &PackageEntry) -> Millis {
     Millis(entry.definition.on(On::EveryNode).map(|resource| resource.start_timeout.0).sum())

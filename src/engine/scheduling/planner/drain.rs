@@ -19,7 +19,7 @@ use self::departure::{Departure, crowded_packages, reason_to_leave};
 use super::constraints::preempt;
 use super::{Draft, Plan, is_newly_healthy};
 use crate::engine::NodeId;
-use crate::engine::lifecycle::everywhere::{LocalHealth, condition};
+use crate::engine::lifecycle::everywhere::{LocalHealth, condition, has_just_started};
 use crate::engine::model::state::{Ownership, PackageEntry, State};
 use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
 use crate::engine::scheduling::placement::{Candidate, Placement, stays};
@@ -176,7 +176,8 @@ fn target_off_unreachable_owner<'s>(
     if !has_link {
         return Target::Node(to);
     }
-    if condition(entry, owner.node) == Some(LocalHealth::Starting) && is_newly_healthy(entry, to.node, now) {
+    let is_starting = condition(entry, owner.node) == Some(LocalHealth::Starting);
+    if has_just_started(entry, owner.node) || (is_starting && is_newly_healthy(entry, to.node, now)) {
         return Target::Wait(Wait::OwnerAboutToBeHealthy);
     }
     if network::has_lost_pings(state, entry, owner.node) {
