@@ -35,6 +35,7 @@ mod warnings;
 pub(crate) use self::duty::why_stopped;
 pub use self::external::UnitActivity;
 pub(crate) use self::external::UnitCheck;
+pub(crate) use self::restarts::STABLE_UPTIME;
 pub use duty::{Duty, duty};
 pub(crate) use duty::{Grounds, duty_everywhere, reason_to_leave, reason_to_stop};
 pub use exit::Ended;

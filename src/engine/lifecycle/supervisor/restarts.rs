@@ -8,7 +8,7 @@ use crate::engine::VoterTime;
 use crate::engine::base::backoff::Backoff;
 
 /// The minimum uptime of a stable run. To reset the backoff, a run must also last as long as the previous pause.
-pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(1);
+pub(crate) const STABLE_UPTIME: Duration = Duration::from_secs(1);
 /// The pause before the second restart without a stable run. It doubles with each further one.
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(10) };
 

@@ -155,6 +155,12 @@ fn an_update_that_fails_twice_in_the_same_way_is_mentioned_once() {
 }
 
 #[test]
+fn the_time_that_every_node_resources_must_stay_up_is_no_downtime() {
+    let lost = ["8900 coming n2", "9000 taken_over n2", "9050 running n2: ip up 0 20", "9900 well n2"];
+    assert_eq!(render(&[&RUNS[..], &lost].concat())[4], "9000 failover n1>n2 7600..9050 away 1450, running");
+}
+
+#[test]
 fn downtime_starts_at_the_first_failed_check() {
     let ill = "9000 ill n1: web failed 3000 0";
     let moved = ["9010 moving_unreached n2", "9030 released n1: ip down 5 2", "9030 moved n2"];

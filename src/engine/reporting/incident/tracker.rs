@@ -8,6 +8,7 @@ use super::expiry::Expiries;
 use super::input::{Input, OwnerReport, previous_owner};
 use super::quorum::OwnerLoss;
 use super::record::{Incident, IncidentKind, IncidentOutcome, IncidentPhase, PhaseKind, REQUESTED, UPDATE};
+use crate::engine::lifecycle::supervisor::STABLE_UPTIME;
 use crate::engine::reporting::event::{Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline, Writes};
 use crate::engine::{LogIndex, WallMillis};
 use crate::package::{Millis, NodeName, PackageName};
@@ -28,6 +29,8 @@ pub(super) struct PackageTracker {
     owned_since: Option<WallMillis>,
     /// The nodes whose every-node resources are not healthy.
     unhealthy: BTreeSet<NodeName>,
+    /// Those of them where the resources are starting for the first time.
+    starting: BTreeSet<NodeName>,
     /// Whether all resources are up on the owner.
     is_up: bool,
     is_halted: bool,
@@ -91,6 +94,7 @@ impl PackageTracker {
             owner: previous_owner(first).cloned(),
             owned_since: None,
             unhealthy: BTreeSet::new(),
+            starting: BTreeSet::new(),
             is_up: false,
             is_halted: false,
         }
@@ -165,7 +169,10 @@ impl PackageTracker {
                 }
             }
             Input::Owner(report) => return self.read_owner(report, event),
-            Input::EveryNodeStarting => self.unhealthy.extend(event.node.clone()),
+            Input::EveryNodeStarting => {
+                self.unhealthy.extend(event.node.clone());
+                self.starting.extend(event.node.clone());
+            }
             Input::EveryNodeUnhealthy => self.fail_every_node(event),
             Input::EveryNodeHealthy => return self.recover_every_node(event),
             Input::Promoted(writes) if !self.stage.is_steady() => self.writes = self.writes.max(Some(writes)),
@@ -302,6 +309,7 @@ impl PackageTracker {
     }
 
     fn fail_every_node(&mut self, event: &Event) {
+        self.starting.retain(|starting| Some(starting) != event.node.as_ref());
         self.unhealthy.extend(event.node.clone());
         if !self.is_of_running_owner(event) {
             return;
@@ -319,11 +327,17 @@ impl PackageTracker {
 
     fn recover_every_node(&mut self, event: &Event) -> Option<Incident> {
         self.unhealthy.retain(|unhealthy| Some(unhealthy) != event.node.as_ref());
+        let was_starting = event.node.as_ref().is_some_and(|node| self.starting.remove(node));
         if self.stage.is_steady() || !self.is_of_running_owner(event) {
             return None;
         }
-        // The other resources were up earlier. A resource that recovers without a restart reports no step.
-        self.downtime.up_at = None;
+        self.downtime.up_at = if was_starting && event.steps.is_empty() {
+            // The start was reported earlier, and the resources have served clients while they had to stay up.
+            self.downtime.up_at.max(Some(WallMillis(event.wall.0.saturating_sub(Millis::from(STABLE_UPTIME).0))))
+        } else {
+            // The other resources were up earlier. A resource that recovers without a restart reports no step.
+            None
+        };
         self.record_steps(event);
         self.end(event, IncidentOutcome::Running)
     }
