@@ -67,9 +67,8 @@ fn had_effect(body: &[u8]) -> bool {
 /// Adds the result to a JSON object. Where `changed` already is a list or a count, the key is `any_changed`.
 pub(super) fn annotate(json: String, changed: Option<bool>) -> String {
     let Some(changed) = changed else { return json };
-    let (Ok(Value::Object(object)), Some(open)) = (serde_json::from_str(&json), json.strip_suffix('}')) else {
-        return json;
-    };
+    let Ok(Value::Object(object)) = serde_json::from_str(&json) else { return json };
+    let Some(open) = json.strip_suffix('}') else { return json };
     let key = match object.get("changed") {
         None => "changed",
         Some(Value::Bool(_)) => return json,

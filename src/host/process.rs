@@ -182,9 +182,9 @@ pub(crate) fn name_thread(name: &str) {
 /// process that never execs.
 pub(crate) fn show_words(words: &[&str]) {
     let Ok(stat) = read_stat("self") else { return };
-    let (Some(start @ 1..), Some(end)) = (stat.arg_start, stat.arg_end) else { return };
-    let (start, end) = (start as usize, end as usize);
-    let room = end.saturating_sub(start);
+    let Some(start @ 1..) = stat.arg_start else { return };
+    let Some(end) = stat.arg_end else { return };
+    let room = end.saturating_sub(start) as usize;
     let mut line = words.join("\0").into_bytes();
     // The last byte must be NUL, or the kernel treats the command line as a single string.
     line.truncate(room.saturating_sub(1));

@@ -63,6 +63,10 @@ impl LocalReport {
         }
     }
 
+    fn are_all_up(&self) -> bool {
+        !self.resources.is_empty() && self.resources.iter().all(|resource| resource.state == ResourceState::Up)
+    }
+
     /// Whether the reports are equal apart from their timestamps.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         (self.condition, &self.resources, &self.note) == (other.condition, &other.resources, &other.note)
@@ -112,8 +116,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
             let Some(report) = entry.every_node.get(&node) else {
                 return Some("the every-node resources have not reported their status yet".to_owned());
             };
-            let is_up = report.resources.iter().all(|resource| resource.state == ResourceState::Up);
-            Some(if is_up && !report.resources.is_empty() && !Marker::PlannedRestart.marks(&report.note) {
+            Some(if report.are_all_up() && !Marker::PlannedRestart.marks(&report.note) {
                 "the every-node resources have only just started".to_owned()
             } else {
                 report.note.clone()
@@ -124,11 +127,7 @@ pub fn trouble(entry: &PackageEntry, node: NodeId) -> Option<String> {
 
 /// Whether the every-node resources on `node` are up after their first start, and only have to stay up to count as healthy.
 pub(crate) fn has_just_started(entry: &PackageEntry, node: NodeId) -> bool {
-    entry.every_node.get(&node).is_some_and(|report| {
-        report.condition == LocalHealth::Starting
-            && !report.resources.is_empty()
-            && report.resources.iter().all(|resource| resource.state == ResourceState::Up)
-    })
+    entry.every_node.get(&node).is_some_and(|report| report.condition == LocalHealth::Starting && report.are_all_up())
 }
 
 /// The total start timeout of the every-node resources. Placement waits at most this long for a healthy node.

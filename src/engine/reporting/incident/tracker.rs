@@ -1,6 +1,6 @@
 //! Follows the events of one package, and opens and ends its incidents.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::SESSION_ENDS_WITHIN_MS;
 use super::downtime::Downtime;
@@ -8,6 +8,7 @@ use super::expiry::Expiries;
 use super::input::{Input, OwnerReport, previous_owner};
 use super::quorum::OwnerLoss;
 use super::record::{Incident, IncidentKind, IncidentOutcome, IncidentPhase, PhaseKind, REQUESTED, UPDATE};
+use crate::engine::lifecycle::everywhere::LocalHealth;
 use crate::engine::lifecycle::supervisor::STABLE_UPTIME;
 use crate::engine::reporting::event::{Event, EventKind, ResourceStep, StepEnd, TEXT_MAX_BYTES, Timeline, Writes};
 use crate::engine::{LogIndex, WallMillis};
@@ -28,9 +29,7 @@ pub(super) struct PackageTracker {
     owner: Option<NodeName>,
     owned_since: Option<WallMillis>,
     /// The nodes whose every-node resources are not healthy.
-    unhealthy: BTreeSet<NodeName>,
-    /// Those of them where the resources are starting for the first time.
-    starting: BTreeSet<NodeName>,
+    unhealthy: BTreeMap<NodeName, LocalHealth>,
     /// Whether all resources are up on the owner.
     is_up: bool,
     is_halted: bool,
@@ -93,8 +92,7 @@ impl PackageTracker {
             writes: None,
             owner: previous_owner(first).cloned(),
             owned_since: None,
-            unhealthy: BTreeSet::new(),
-            starting: BTreeSet::new(),
+            unhealthy: BTreeMap::new(),
             is_up: false,
             is_halted: false,
         }
@@ -169,10 +167,7 @@ impl PackageTracker {
                 }
             }
             Input::Owner(report) => return self.read_owner(report, event),
-            Input::EveryNodeStarting => {
-                self.unhealthy.extend(event.node.clone());
-                self.starting.extend(event.node.clone());
-            }
+            Input::EveryNodeStarting => self.unhealthy.extend(event.node.clone().zip(Some(LocalHealth::Starting))),
             Input::EveryNodeUnhealthy => self.fail_every_node(event),
             Input::EveryNodeHealthy => return self.recover_every_node(event),
             Input::Promoted(writes) if !self.stage.is_steady() => self.writes = self.writes.max(Some(writes)),
@@ -288,7 +283,7 @@ impl PackageTracker {
             OwnerReport::Starting | OwnerReport::Stopping => self.is_up = false,
             OwnerReport::Steps => {}
         }
-        let is_healthy = self.owner.as_ref().is_none_or(|owner| !self.unhealthy.contains(owner));
+        let is_healthy = self.owner.as_ref().is_none_or(|owner| !self.unhealthy.contains_key(owner));
         let is_over = is_healthy && (report == OwnerReport::Running || self.has_restarted());
         if is_over { self.end(event, IncidentOutcome::Running) } else { None }
     }
@@ -309,8 +304,7 @@ impl PackageTracker {
     }
 
     fn fail_every_node(&mut self, event: &Event) {
-        self.starting.retain(|starting| Some(starting) != event.node.as_ref());
-        self.unhealthy.extend(event.node.clone());
+        self.unhealthy.extend(event.node.clone().zip(Some(LocalHealth::Unhealthy)));
         if !self.is_of_running_owner(event) {
             return;
         }
@@ -326,12 +320,11 @@ impl PackageTracker {
     }
 
     fn recover_every_node(&mut self, event: &Event) -> Option<Incident> {
-        self.unhealthy.retain(|unhealthy| Some(unhealthy) != event.node.as_ref());
-        let was_starting = event.node.as_ref().is_some_and(|node| self.starting.remove(node));
+        let before = event.node.as_ref().and_then(|node| self.unhealthy.remove(node));
         if self.stage.is_steady() || !self.is_of_running_owner(event) {
             return None;
         }
-        self.downtime.up_at = if was_starting && event.steps.is_empty() {
+        self.downtime.up_at = if before == Some(LocalHealth::Starting) && event.steps.is_empty() {
             // The start was reported earlier, and the resources have served clients while they had to stay up.
             self.downtime.up_at.max(Some(WallMillis(event.wall.0.saturating_sub(Millis::from(STABLE_UPTIME).0))))
         } else {
