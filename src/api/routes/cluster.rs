@@ -1,6 +1,7 @@
 //! Cluster administration: node removal, key rotation, tuning and `node leave`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
@@ -15,6 +16,7 @@ use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MeasuredNode, Moving, NotifyOutcome, ProfileRequest, RemoveRequest, TuneRequest};
 use crate::engine::apply::removal_waits_for_nobody;
 use crate::engine::model::state::State as ClusterState;
+use crate::engine::replication::Group;
 use crate::engine::{Command, NodeId, SessionId};
 use crate::package::{Millis, PackageName};
 use crate::raft::PeerProgress;
@@ -131,6 +133,21 @@ pub(crate) struct LeaveQuery {
     force: bool,
 }
 
+/// Gives the primaries time to stop waiting for this node's replicas, so that its shutdown stalls no commit (R5).
+async fn await_replica_drops<D: Backend>(backend: &D, node: NodeId) {
+    const POLLS: u32 = 250;
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
+    let is_awaited = |state: &ClusterState| {
+        state.packages.values().filter_map(|entry| Group::of(state, entry)).any(|group| group.awaits_drop(node))
+    };
+    for _ in 0..POLLS {
+        if !backend.read(is_awaited) {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// `POST /v1/node/leave`: switches over all of this node's packages before a shutdown. The node is not disabled for any
 /// package.
 pub(super) async fn leave<D: Backend>(
@@ -149,6 +166,7 @@ pub(super) async fn leave<D: Backend>(
     }
     let leaving = evacuation.move_packages().await?;
     if query.ends {
+        await_replica_drops(&backend, me).await;
         return Ok(Json(WithEffects::none(leaving)));
     }
     if query.force {

@@ -176,7 +176,7 @@ impl Monitor {
         if !group.is_up(node) {
             return Some("its node is down".to_owned());
         }
-        if group.state.is_departing(node) {
+        if group.is_going_down(node) {
             return Some("its node is shutting down".to_owned());
         }
         // A claim keeps such a copy that was being stopped at the time.
@@ -277,7 +277,7 @@ impl Monitor {
             return is_allowed.then_some(Change::Rebuild { node: me, replace: false });
         }
         let is_pausing = self.membership.is_some_and(|(at, claim)| claim == primary && now.since(at) < self.join_pause);
-        let may_join = !is_pausing && !group.is_follower(me) && !group.state.is_departing(me);
+        let may_join = !is_pausing && !group.is_follower(me) && !group.is_going_down(me);
         let following = seen.following.filter(|claim| *claim == primary.index && may_join)?;
         Some(Change::Join { node: me, copy: seen.content.id()?, following, rebuilt: seen.rebuilt })
     }
@@ -409,6 +409,24 @@ impl Group<'_> {
     /// Whether an intact member may be dropped. Below `min_copies`, commits wait anyway, and it remains promotable.
     pub(crate) fn can_spare(self, node: NodeId) -> bool {
         self.copy(node).state != SyncState::InSync || self.in_sync().count() > self.capabilities.min_copies as usize
+    }
+
+    /// Whether a replica is about to stop with its node. If the primary's node shuts down too, the replica is kept: no commit is
+    /// left to wait for it, and it may be the first to return.
+    pub(crate) fn is_going_down(self, node: NodeId) -> bool {
+        let is_stopping =
+            |node| self.state.session_of(node).and_then(|it| self.state.ending.get(&it)).is_some_and(|it| it.stops);
+        self.state.is_departing(node)
+            || (is_stopping(node) && self.primary().is_some_and(|claim| !is_stopping(claim.node)))
+    }
+
+    /// Whether the primary is yet to drop a replica that is about to stop.
+    pub(crate) fn awaits_drop(self, node: NodeId) -> bool {
+        let has_other_primary = self.primary().is_some_and(|claim| claim.node != node);
+        has_other_primary
+            && self.copy(node).state != SyncState::Stale
+            && self.is_going_down(node)
+            && self.can_spare(node)
     }
 
     /// Whether only an operator may have this content overwritten.

@@ -126,7 +126,9 @@ fn conditions(state: &State, entry: &PackageEntry, notes: &[Note]) -> Vec<(Outag
             Some((LocalHealth::Unhealthy, note)) => {
                 down(format!("the every-node resources on {node} are down: {note}"), is_in_transition(state, entry, id))
             }
-            _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => down(why, false),
+            _ if let Some(why) = Group::of(state, entry).and_then(|group| missing_copy(group, id)) => {
+                if state.reboots_as_planned(id) { Condition::Unknown } else { down(why, false) }
+            }
             // A failover makes the other copies stale, so it must not count as their recovery.
             _ if Group::of(state, entry).is_some_and(|group| group.primary().is_none()) => Condition::Unknown,
             Some((LocalHealth::Starting, _)) => Condition::Unknown,

@@ -109,7 +109,7 @@ impl Acknowledgements {
             };
             return Some(Change::Drop { node, is_unfit: true, why });
         }
-        let is_running = group.is_up(node) && group.runs_copy(node) && !group.state.is_departing(node);
+        let is_running = group.is_up(node) && group.runs_copy(node) && !group.is_going_down(node);
         let is_following = group.stored.reports.get(&node)?.is_following;
         let has_caught_up = pursuit.was_in_time && !pursuit.is_overdue() && group.gap(node).is_none();
         let following = group.primary()?.index;

@@ -33,6 +33,11 @@ impl State {
             && (self.has_announced_shutdown(node) || self.reboots.contains_key(&node))
     }
 
+    /// Like [`Self::is_rebooting`], unless the shutdown was not clean or the node is overdue.
+    pub(crate) fn reboots_as_planned(&self, node: NodeId) -> bool {
+        self.is_rebooting(node) && self.reboots.get(&node) != Some(&Reboot::Missed)
+    }
+
     /// Whether the node has announced a shutdown, and has not registered since.
     pub(crate) fn is_expected_down(&self, node: NodeId) -> bool {
         self.has_announced_shutdown(node) || matches!(self.reboots.get(&node), Some(Reboot::Down { .. }))
