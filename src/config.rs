@@ -287,6 +287,11 @@ impl Places {
         self.root.join("var/lib/pkgctl")
     }
 
+    /// The versions of files that `pkgctl sync` has replaced.
+    pub(crate) fn replaced_files(&self) -> PathBuf {
+        self.state_dir().join("replaced")
+    }
+
     /// Whether this node joined its cluster as a witness.
     pub(crate) fn is_witness(&self) -> bool {
         self.state_dir().join(WITNESS_FILE).exists()

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::requests::sync::{SyncRequest, SyncResponse};
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
+use crate::api::types::roll::RollOutput;
 use crate::api::types::two_node::GatewayTest;
 use crate::api::types::{LogPart, LogWindow};
 use crate::engine::membership::fence::FenceAction;
@@ -82,6 +84,10 @@ pub(crate) enum AgentRequest {
     Lineage(Box<Package>),
     /// Has the node's Redis save any data that is in no file. Requires level 8.
     Save(Box<Package>),
+    /// A step of `pkgctl sync`. Requires level 8.
+    Sync(Box<SyncRequest>),
+    /// Reads the output of a roll's command. Requires level 8.
+    RollOutput { run: LogIndex },
 }
 
 /// The response to an [`AgentRequest`].
@@ -121,4 +127,6 @@ pub(crate) enum AgentResponse {
     Lineage(Option<Lineage>),
     /// Whether the data is on disk. None if the server did not tell.
     Saved(Option<bool>),
+    Sync(Box<SyncResponse>),
+    RollOutput(RollOutput),
 }

@@ -97,6 +97,8 @@ pub struct Agent<P: Platform> {
     takeover: Arc<Takeover<P>>,
     peers: P::Peers,
     programs: MemberVersions,
+    /// Held while `pkgctl sync` replaces files on this node.
+    syncing: Arc<futures::lock::Mutex<()>>,
 }
 
 impl<P: Platform> Clone for Agent<P> {
@@ -108,6 +110,7 @@ impl<P: Platform> Clone for Agent<P> {
             consensus: self.consensus.clone(),
             platform: self.platform.clone(),
             view: self.view.clone(),
+            syncing: self.syncing.clone(),
             keeper_host: self.keeper_host.clone(),
             fencer: self.fencer.clone(),
             takeover: self.takeover.clone(),
@@ -160,6 +163,7 @@ impl<P: Platform> Agent<P> {
             takeover: Arc::new(takeover),
             peers,
             programs,
+            syncing: Arc::default(),
         }
     }
 
@@ -189,6 +193,10 @@ impl<P: Platform> Agent<P> {
             Ok(AgentRequest::Examine(package)) => AgentResponse::Examined(self.examine_here(*package).await),
             Ok(AgentRequest::Diagnose { logs }) => AgentResponse::Diagnosed(Box::new(self.diagnose_here(logs).await)),
             Ok(AgentRequest::ListFiles { key }) => AgentResponse::Files(self.list_files_here(key).await),
+            Ok(AgentRequest::Sync(request)) => AgentResponse::Sync(Box::new(self.answer_sync(*request).await)),
+            Ok(AgentRequest::RollOutput { run }) => {
+                self.own_roll_output(run).await.map_or_else(|why| AgentResponse::No { why }, AgentResponse::RollOutput)
+            }
             Ok(AgentRequest::Log { package, window }) => {
                 let part = self.masked_log(&package, window).await;
                 part.map_or_else(|e| AgentResponse::No { why: e.to_string() }, AgentResponse::Log)

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
 
 use crate::api::figures::Figures;
@@ -11,14 +13,17 @@ use crate::api::local::LocalFacts;
 use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
+use crate::api::types::roll::RollOutput;
+use crate::engine::lifecycle::jobs::TimerReading;
 use crate::engine::membership::fence::call::CommandOutcome;
 use crate::engine::model::state::DatagramKey;
 use crate::engine::network::links::{Path, PathState};
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::reporting::drift::FileTree;
+use crate::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
 use crate::engine::reporting::scan::{EventStream, Scan};
-use crate::engine::{ClusterId, NodeId, Nonce, SessionId, VoterTime, WallMillis};
+use crate::engine::{ClusterId, LogIndex, NodeId, Nonce, SessionId, VoterTime, WallMillis};
 use crate::keeper_protocol::Configuration;
 use crate::package::ResourceName;
 use crate::package::kind::ContainerResource;
@@ -28,6 +33,11 @@ use crate::raft::peers::Peers;
 use crate::resource::inspector::Inspector;
 use crate::resource::replica::Request;
 use crate::resource::{Credentials, OperationError, ProgramSpec, Ran};
+
+const NO_FILES: &str = "this platform has no files";
+
+/// Reads a part of a file on another node, by its path and offset.
+pub type FetchPart = Box<dyn Fn(String, u64) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send>;
 
 /// A node and its session.
 pub type SessionRecord = (ClusterId, NodeId, SessionId);
@@ -181,6 +191,16 @@ pub trait Platform: Clone + Send + Sync + 'static {
         async { Err("this platform does not implement containers".to_owned()) }
     }
 
+    /// Has a persistent timer make up for the runs since `from` at its next start. Returns whether it is persistent.
+    fn prepare_timer(&self, _unit: &str, _from: Option<WallMillis>) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// The state of a timer and its job; none if systemd does not tell.
+    fn read_timer(&self, _unit: &str) -> impl Future<Output = Option<TimerReading>> + Send {
+        async { None }
+    }
+
     /// Stops a systemd unit.
     fn unit_down(&self, _unit: String, _within: Duration) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
@@ -320,6 +340,58 @@ pub trait Platform: Clone + Send + Sync + 'static {
         _key: [u8; 32],
     ) -> impl Future<Output = Vec<FileTree>> + Send {
         async { Vec::new() }
+    }
+
+    /// Lists the files that a sync would copy from this node.
+    fn sync_manifest(&self, _selection: Selection) -> impl Future<Output = Result<Manifest, String>> + Send {
+        async { Err(NO_FILES.to_owned()) }
+    }
+
+    /// Reads a part of one of these files.
+    fn sync_part(&self, _path: String, _offset: u64) -> impl Future<Output = Result<Vec<u8>, String>> + Send {
+        async { Err(NO_FILES.to_owned()) }
+    }
+
+    /// What a sync would write on this node, or why it cannot.
+    fn sync_changes(
+        &self,
+        _selection: Selection,
+        _manifest: Manifest,
+    ) -> impl Future<Output = Result<Changes, String>> + Send {
+        async { Err(NO_FILES.to_owned()) }
+    }
+
+    /// Replaces this node's files, and keeps the previous ones under `label`.
+    fn sync_install(
+        &self,
+        _transfer: Arc<Transfer>,
+        _label: String,
+        _fetch: FetchPart,
+    ) -> impl Future<Output = SyncOutcome> + Send {
+        async { SyncOutcome::Failed { why: NO_FILES.to_owned() } }
+    }
+
+    /// Undoes [`Self::sync_install`].
+    fn sync_restore(
+        &self,
+        _transfer: Arc<Transfer>,
+        _label: String,
+    ) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err(NO_FILES.to_owned()) }
+    }
+
+    /// The output of a roll's command on this node.
+    fn roll_output(
+        &self,
+        _cluster: ClusterId,
+        _run: LogIndex,
+    ) -> impl Future<Output = Result<RollOutput, String>> + Send {
+        async { Err(NO_FILES.to_owned()) }
+    }
+
+    /// Has systemd read its unit files again.
+    fn reload_units(&self) -> impl Future<Output = Result<(), String>> + Send {
+        async { Ok(()) }
     }
 
     /// Local settings whose values must not appear in a bug report.

@@ -12,12 +12,15 @@ use super::types::journal::{JournalPart, JournalWindow};
 use super::types::operations::Namespace;
 use super::types::two_node::GatewayTest;
 use super::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
+use crate::api::types::roll::RollOutput;
+use crate::api::types::sync::SyncError;
 use crate::engine::access::redact::Redactor;
 use crate::engine::kv::Range;
 use crate::engine::membership::fence::FenceAction;
 use crate::engine::membership::fence::call::{CommandOutcome, FenceAsk};
 use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::reporting::drift::FileReport;
+use crate::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
 use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::scheduling::planner::Note;
 use crate::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis};
@@ -111,6 +114,32 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<String, String>> + Send {
         async { Err("this node cannot reload resources".to_owned()) }
     }
+
+    /// Lists the files that a sync would copy from a node.
+    fn file_manifest(
+        &self,
+        node: NodeId,
+        selection: Selection,
+    ) -> impl Future<Output = Result<Manifest, SyncError>> + Send;
+
+    /// What a sync would write on a node.
+    fn file_changes(
+        &self,
+        node: NodeId,
+        selection: Selection,
+        manifest: Manifest,
+    ) -> impl Future<Output = Result<Changes, SyncError>> + Send;
+
+    /// Has a node fetch files from `source`, replace its own, and validate them.
+    fn install_files(
+        &self,
+        node: NodeId,
+        source: NodeId,
+        transfer: Transfer,
+    ) -> impl Future<Output = SyncOutcome> + Send;
+
+    /// The output of a roll's command on a node.
+    fn roll_output(&self, node: NodeId, run: LogIndex) -> impl Future<Output = Result<RollOutput, String>> + Send;
 
     /// Where a resource's processes run; none if they do not run on this node. Fails if a secret cannot be read.
     fn namespace(

@@ -106,6 +106,7 @@ impl From<Rejected> for ApiError {
             | Rejected::OperatorRevoked { .. }
             | Rejected::AwaitsFormers { .. }
             | Rejected::NotAlone
+            | Rejected::Roll(_)
             | Rejected::RolloutInProgress { .. }
             | Rejected::Replication { .. }
             | Rejected::TwoNode { .. }

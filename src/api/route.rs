@@ -113,6 +113,8 @@ routes! {
     ClearPackage:            POST   "/v1/packages/{name}/clear",       Operator, Changes;
     RestartPackage:          POST   "/v1/packages/{name}/restart",     Operator, Changes;
     ReloadPackage:           POST   "/v1/packages/{name}/reload",      Operator, Changes;
+    PlanSync:                POST   "/v1/packages/{name}/sync/plan",   Admin,    Reads;
+    SyncFiles:               POST   "/v1/packages/{name}/sync",        Admin,    Changes;
     SeedPackage:             POST   "/v1/packages/{name}/seed",        Admin,    Changes;
     RebuildReplica:          POST   "/v1/packages/{name}/rebuild",     Admin,    Changes;
     AdoptReplica:            POST   "/v1/packages/{name}/adopt",       Admin,    Changes;
@@ -122,6 +124,12 @@ routes! {
     UndrainNode:             POST   "/v1/nodes/{name}/undrain",        Admin,    Changes;
     SetCapacities:           PUT    "/v1/nodes/{name}/capacities",     Admin,    Changes;
     EvacuateNode:            POST   "/v1/node/leave",                  Admin,    Changes;
+    Roll:                    GET    "/v1/roll",                        Admin,    Reads;
+    BeginRoll:               POST   "/v1/roll",                        Admin,    Changes;
+    PlanRoll:                POST   "/v1/roll/plan",                   Admin,    Reads;
+    ResumeRoll:              POST   "/v1/roll/resume",                 Admin,    Changes;
+    AbortRoll:               POST   "/v1/roll/abort",                  Admin,    Changes;
+    RollOutput:              GET    "/v1/roll/output/{name}",          Admin,    Reads;
 
     // Maintenance.
     Maintenance:             GET    "/v1/maintenance",                 Viewer,   Reads;

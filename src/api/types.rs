@@ -13,6 +13,9 @@ pub mod operations;
 pub mod overview;
 pub mod raft;
 pub(crate) mod revisions;
+pub mod roll;
+mod shutdown;
+pub mod sync;
 pub(crate) mod two_node;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use super::administration::{cluster, fence, kv, node, raft, replica};
 use super::changed;
 use super::definitions::target::{CheckCommand, InitCommand};
-use super::definitions::{apply, check, edit, import, init, new, offline, revisions, show};
+use super::definitions::{apply, check, edit, import, init, new, offline, revisions, show, sync};
 use super::everyday::{exec, halt_all, here, logs, maintenance, reload, rollout, run, several, status, stop, switch};
 use super::exit::Failed;
 use super::grammar::{Command, GlobalOptions, RaftCommand};
@@ -40,6 +40,7 @@ pub(super) async fn dispatch(options: &GlobalOptions, out: &Out, command: &Comma
         Command::Halt(verb) => several::halt(&client()?, out, verb).await,
         Command::Move(verb) => switch::switch(&client()?, out, verb).await,
         Command::Restart(verb) => rollout::restart(&client()?, out, verb).await,
+        Command::Sync(verb) => sync::sync(&client()?, out, verb).await,
         Command::Reload(verb) => reload::reload(&client()?, out, verb).await,
         Command::Exec(verb) => exec::exec(&client()?, verb).await,
         Command::Clear(verb) => run::clear(&client()?, out, verb).await,

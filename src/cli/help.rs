@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["status", "run", "move", "restart", "reload", "exec", "stop", "halt", "clear", "logs", "maintenance"],
     ),
     ("Monitoring and diagnosis", &["top", "ui", "history", "why", "plan", "doctor"]),
-    ("Package definitions", &["new", "list", "show", "init", "edit", "apply", "check", "delete", "import"]),
+    ("Package definitions", &["new", "list", "show", "init", "edit", "apply", "sync", "check", "delete", "import"]),
     ("Cluster administration", &["cluster", "node", "replica", "fence", "raft", "kv"]),
     ("Testing and tuning", &["demo", "drill", "tune", "notify"]),
     ("Installation and daemons", &["setup", "serve", "witness", "first-boot", "agent", "completions"]),

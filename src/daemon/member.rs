@@ -150,6 +150,9 @@ pub(super) async fn run(mut start: Start, credentials: Arc<Credentials>, mut loc
     plain::serve(&mut tasks, &start, &agent, &agent.platform.warnings);
     track_connections(&mut tasks, agent.clone(), peers_too.clone(), received);
     let deliveries = start_reporting(&mut tasks, &start, &agent, figures, targets);
+    let rolling = agent.clone();
+    let places = start.places.clone();
+    tasks.optional("roll driver", move || super::roll::follow(rolling.clone(), places.clone()));
     start.systemd.ready();
     tracing::info!(node = %start.name, id = %me, listen = %start.listen, "started as a member of the cluster");
     let outcome = tokio::select! {
@@ -258,6 +261,8 @@ fn start_reporting(
     });
     let recording = agent.clone();
     tasks.optional("outage detector", move || recording.clone().record_outages());
+    let timing = agent.clone();
+    tasks.optional("timer monitor", move || super::timers::follow(timing.clone()));
     let watching = agent.clone();
     tasks.optional("service monitor", move || super::service::watch(watching.clone()));
     deliveries

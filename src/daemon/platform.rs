@@ -20,20 +20,24 @@ use super::notify;
 use super::pair_node;
 use super::users::UserCache;
 use super::warnings::Warnings;
+use crate::agent::platform::FetchPart;
 use crate::agent::platform::{Audit, Platform, SessionRecord};
 use crate::api::figures::Figures;
 use crate::api::local::LocalFacts;
 use crate::api::types::NotifyOutcome;
 use crate::api::types::diagnostics::HostDiagnostics;
 use crate::api::types::journal::{JournalPart, JournalWindow};
+use crate::api::types::roll::RollOutput;
 use crate::config::Places;
 use crate::config::notify::Target;
+use crate::engine::lifecycle::jobs::TimerReading;
 use crate::engine::membership::fence::call::CommandOutcome;
 use crate::engine::model::state::DatagramKey;
 use crate::engine::network::links::{Path, PathState};
 use crate::engine::replication::{Adoption, CopyId, Lineage, ServerSearch};
 use crate::engine::replication::{Details, Guidance, Observation};
 use crate::engine::reporting::drift::FileTree;
+use crate::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
 use crate::engine::reporting::output::quoted;
 use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::{ClusterId, NodeId, Nonce, VoterTime, WallMillis};
@@ -47,11 +51,12 @@ use crate::host::needs;
 use crate::host::pressure;
 use crate::host::process::{Process, handles_signal};
 use crate::host::replica;
+use crate::host::roll::StepFiles;
 use crate::host::running_hooks::RunningHooks;
 use crate::host::secrets::SecretCache;
 use crate::host::systemd::Systemd;
 use crate::host::units::Services;
-use crate::host::{neighbour, ping, uncontained};
+use crate::host::{neighbour, ping, sync, uncontained};
 use crate::keeper_protocol::Configuration;
 use crate::net::datagram::Keys;
 use crate::net::link_probe::{LinkProber, Membership};
@@ -69,6 +74,15 @@ use crate::resource::{Credentials, OperationError, ProgramSpec, Ran};
 
 /// The state directory of resource commands is writable by root and readable by all.
 const STATE_MODE: u32 = 0o1755;
+/// A switchover waits for a reading, so an unresponsive systemd must not hold it up for long.
+const TIMER_READ_WITHIN: Duration = Duration::from_secs(2);
+
+/// Any of a package's files can be on a filesystem that does not respond.
+async fn on_sync_thread<T: Send + 'static>(
+    call: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    crate::blocking::run("sync", call).await.map_err(|error| error.to_string())?
+}
 
 /// Clones share everything, because the router clones the agent several times for each request.
 #[derive(Clone)]
@@ -357,6 +371,65 @@ impl Platform for HostPlatform {
 
     async fn list_files(&self, packages: Vec<(Package, Vec<String>)>, key: [u8; 32]) -> Vec<FileTree> {
         inventory::list(&packages, key).await
+    }
+
+    async fn sync_manifest(&self, selection: Selection) -> Result<Manifest, String> {
+        let scope = sync::Scope::new(selection, &self.places).await?;
+        on_sync_thread(move || sync::manifest(&scope)).await
+    }
+
+    async fn sync_part(&self, path: String, offset: u64) -> Result<Vec<u8>, String> {
+        // Not on the thread of the other steps: two nodes that copy from each other would wait for each other.
+        let read = crate::blocking::run("sync part", move || sync::read_part(path.as_ref(), offset));
+        read.await.flatten().map_err(|error| error.to_string())
+    }
+
+    async fn sync_changes(&self, selection: Selection, manifest: Manifest) -> Result<Changes, String> {
+        let scope = sync::Scope::new(selection, &self.places).await?;
+        on_sync_thread(move || sync::changes(&scope, &manifest)).await
+    }
+
+    async fn sync_install(&self, transfer: Arc<Transfer>, label: String, fetch: FetchPart) -> SyncOutcome {
+        let scope = match sync::Scope::new(transfer.selection.clone(), &self.places).await {
+            Ok(scope) => scope,
+            Err(why) => return SyncOutcome::Failed { why },
+        };
+        let kept = self.places.replaced_files().join(label);
+        let runtime = tokio::runtime::Handle::current();
+        let install = move || {
+            let fetch = |path: &str, offset| runtime.block_on(fetch(path.to_owned(), offset));
+            Ok(sync::install(&scope, &transfer, &kept, &fetch))
+        };
+        on_sync_thread(install).await.unwrap_or_else(|why| SyncOutcome::Unknown { why })
+    }
+
+    async fn sync_restore(&self, transfer: Arc<Transfer>, label: String) -> Result<(), String> {
+        let kept = self.places.replaced_files().join(label);
+        on_sync_thread(move || sync::restore(&transfer, &kept)).await
+    }
+
+    async fn roll_output(
+        &self,
+        cluster: crate::engine::ClusterId,
+        run: crate::engine::LogIndex,
+    ) -> Result<RollOutput, String> {
+        let files = StepFiles::new(&self.places, cluster, run);
+        let file = files.output.display().to_string();
+        let read = crate::blocking::run("roll output", move || files.read_output()).await.flatten();
+        let (text, is_truncated) = read.map_err(|error| format!("{file}: {error}"))?;
+        Ok(RollOutput { file, text, is_truncated })
+    }
+
+    async fn prepare_timer(&self, unit: &str, from: Option<WallMillis>) -> bool {
+        self.services.prepare_timer(unit, from).await
+    }
+
+    async fn read_timer(&self, unit: &str) -> Option<TimerReading> {
+        tokio::time::timeout(TIMER_READ_WITHIN, self.services.read_timer(unit)).await.ok()?.ok()?
+    }
+
+    async fn reload_units(&self) -> Result<(), String> {
+        self.services.reload().await
     }
 
     async fn sensitive_settings(&self) -> Vec<toml::Value> {

@@ -18,7 +18,7 @@
 //! - [`keeper_link`]: connects the agent to its keeper, starting one if needed.
 //! - `replica`: the connection to the controller of a replicated resource.
 //! - [`needs`]: checks a package's prerequisites on this node.
-//! - `inventory`: lists the files that packages use, for their comparison between nodes.
+//! - `inventory`: lists the files that packages use, for their comparison between nodes. `sync`: copies them.
 //! - [`users`]: user and group lookup. `secrets`: reads secrets from files.
 //! - [`netlink`]: interfaces, addresses, nftables, and the sockets bound to an address.
 //! - `arp_ignore`: whether the node answers ARP for an address on `lo`.
@@ -27,6 +27,7 @@
 //! - [`systemd`]: non-blocking service notifications. [`units`]: control of systemd services.
 //! - `command`: runs a tool with time and output limits. [`fence_agent`]: runs a fence agent in that way.
 //! - `uncontained`: runs hooks and `on_host` checks.
+//! - `roll`: runs the command of `node roll`, and reboots.
 //! - `running_hooks`: ends the hooks of a node's previous role.
 //! - `health_port`, `leased_route`: the processes that advertise an owner to load balancers and routers.
 //! - [`watchdog`]: the watchdog device.
@@ -64,11 +65,13 @@ pub(crate) mod pressure;
 pub mod process;
 pub(crate) mod procfs;
 pub(crate) mod replica;
+pub(crate) mod roll;
 pub(crate) mod running_hooks;
 pub mod sched;
 pub(crate) mod secrets;
 pub(crate) mod shared_port;
 pub mod stalls;
+pub(crate) mod sync;
 pub(crate) mod systemd;
 pub mod tap;
 pub(crate) mod tickle;

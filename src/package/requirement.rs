@@ -145,6 +145,11 @@ impl Requirement {
         }
     }
 
+    /// Whether it runs a resource's `validate`.
+    pub(crate) fn is_validation(&self) -> bool {
+        matches!(self.test, Test::Probe(Probe::Validate { .. }))
+    }
+
     /// Whether its check can keep one of the package's filesystems or devices open.
     pub(crate) fn may_use_storage(&self) -> bool {
         matches!(self.test, Test::Probe(Probe::Validate { .. } | Probe::Uuid(_)))

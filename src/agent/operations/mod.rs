@@ -19,6 +19,7 @@ pub(super) mod replication;
 mod requirements;
 pub(super) mod secrets;
 mod steering;
+mod timers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;

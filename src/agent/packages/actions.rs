@@ -92,7 +92,10 @@ impl<P: Platform> LocalPackages<P> {
             let outcome = if target.resource.is_replicated() {
                 cx.keeper_host.stop_replica(&cx.consensus, &target).await?
             } else {
-                cx.keeper_host.stop(&target).await?
+                let began = cx.platform.wall();
+                let outcome = cx.keeper_host.stop(&target).await?;
+                cx.keeper_host.record_timer_stop(&cx.consensus, &target, began).await;
+                outcome
             };
             Ok(outcome.into_detail())
         });

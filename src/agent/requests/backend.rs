@@ -14,6 +14,8 @@ use crate::api::types::diagnostics::NodeDiagnostics;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::journal::{JournalPart, JournalWindow};
 use crate::api::types::operations::Namespace;
+use crate::api::types::roll::RollOutput;
+use crate::api::types::sync::SyncError;
 use crate::api::types::two_node::GatewayTest;
 use crate::api::types::{Examined, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use crate::engine::kv::Range;
@@ -23,6 +25,7 @@ use crate::engine::model::command::Entry;
 use crate::engine::model::level::ProgramVersion;
 use crate::engine::replication::{Adoption, CopyId, Lineage};
 use crate::engine::reporting::drift::FileReport;
+use crate::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
 use crate::engine::reporting::scan::{EventStream, Scan};
 use crate::engine::scheduling::planner::{Note, outdated_members};
 use crate::engine::{Command, Level, LogIndex, NodeId, Reply, State, WallMillis};
@@ -100,6 +103,29 @@ impl<P: Platform> Backend for Agent<P> {
         signal: Option<i32>,
     ) -> Result<String, String> {
         self.reload_on(node, package, resource, signal).await
+    }
+
+    async fn file_manifest(&self, node: NodeId, selection: Selection) -> Result<Manifest, SyncError> {
+        self.manifest_on(node, selection).await
+    }
+
+    async fn file_changes(&self, node: NodeId, selection: Selection, manifest: Manifest) -> Result<Changes, SyncError> {
+        self.changes_on(node, selection, manifest).await
+    }
+
+    async fn install_files(&self, node: NodeId, source: NodeId, transfer: Transfer) -> SyncOutcome {
+        self.install_on(node, source, transfer).await
+    }
+
+    async fn roll_output(&self, node: NodeId, run: LogIndex) -> Result<RollOutput, String> {
+        if node == self.me {
+            return self.own_roll_output(run).await;
+        }
+        match self.fencer.call_agent(node, &AgentRequest::RollOutput { run }, LOG_WITHIN).await? {
+            AgentResponse::RollOutput(output) => Ok(output),
+            AgentResponse::No { why } => Err(why),
+            _ => Err("unexpected response from the node".to_owned()),
+        }
     }
 
     async fn namespace(&self, package: &PackageName, resource: &ResourceName) -> Result<Option<Namespace>, String> {
@@ -330,6 +356,8 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
             | AgentResponse::Lineage(_)
+            | AgentResponse::Sync(_)
+            | AgentResponse::RollOutput(_)
             | AgentResponse::Saved(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)

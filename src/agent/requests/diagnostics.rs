@@ -10,13 +10,14 @@ use crate::agent::ask::{AgentRequest, AgentResponse};
 use crate::agent::platform::Platform;
 use crate::api::types::LogWindow;
 use crate::api::types::diagnostics::{HostDiagnostics, NodeDiagnostics};
+use crate::api::types::roll::RollOutput;
 use crate::engine::access::redact::Redactor;
 use crate::engine::model::level::ProgramVersion;
 use crate::engine::reporting::drift::{self, FileReport, FileTree};
 use crate::engine::reporting::event::EventKind;
 use crate::engine::reporting::marker::Marker;
 use crate::engine::reporting::package_log::format_timestamp;
-use crate::engine::{NodeId, State};
+use crate::engine::{LogIndex, NodeId, State};
 use crate::net::random;
 use crate::package::{NodeName, Package, PackageName};
 
@@ -111,6 +112,11 @@ impl<P: Platform> Agent<P> {
             shared_packages(state, &self.name).map(|package| (package.clone(), state.mount_points(package))).collect()
         });
         self.platform.list_files(packages, key).await
+    }
+
+    pub(crate) async fn own_roll_output(&self, run: LogIndex) -> Result<RollOutput, String> {
+        let cluster = self.consensus.read(|state| state.cluster.as_ref().map(|cluster| cluster.id));
+        self.platform.roll_output(cluster.ok_or("the node is in no cluster")?, run).await
     }
 
     pub(crate) async fn redactor(&self) -> Redactor {

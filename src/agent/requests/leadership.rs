@@ -59,6 +59,8 @@ impl<P: Platform> Agent<P> {
             | AgentResponse::Journal(_)
             | AgentResponse::Adopted(_)
             | AgentResponse::Lineage(_)
+            | AgentResponse::Sync(_)
+            | AgentResponse::RollOutput(_)
             | AgentResponse::Saved(_)
             | AgentResponse::GatewaysTested(_)
             | AgentResponse::OutlastsStall(_)

@@ -2,7 +2,7 @@
 //!
 //! - `backend`: the API's interface to the agent.
 //! - `examine`: `check`. `diagnostics`: `doctor`. `tuning`: latency measurements. `log`: package logs with secrets masked.
-//! - `processes`: `reload` and `exec`. `leadership`: step-downs and elections.
+//! - `processes`: `reload` and `exec`. `sync`: `sync`. `leadership`: step-downs and elections.
 
 mod backend;
 mod diagnostics;
@@ -11,4 +11,5 @@ mod history;
 mod leadership;
 mod log;
 mod processes;
+pub(super) mod sync;
 mod tuning;

@@ -5,8 +5,9 @@ use super::{Inputs, names};
 use crate::api::local::Local;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::api::types::keep_running::KeepRunning;
+use crate::engine::membership::roll::{Roll, RollState};
 use crate::engine::model::state::Watchdog;
-use crate::engine::reporting::notice::Lost;
+use crate::engine::reporting::notice::{Lost, Severity};
 use crate::engine::scheduling::maintenance::{Directive, Scope};
 use crate::engine::{NodeId, State};
 
@@ -21,6 +22,23 @@ pub(super) fn modes(state: &State) -> impl Iterator<Item = Finding> {
         .into_iter()
         .chain(standalone(state))
         .chain(rotation.map(|it| Finding::new(FindingKind::ClusterChange, it)))
+        .chain(state.roll.as_ref().and_then(roll))
+}
+
+fn roll(roll: &Roll) -> Option<Finding> {
+    let step = roll.describe_step();
+    let finding = match &roll.state {
+        RollState::Active { waits_for } => {
+            let wait = waits_for.as_ref().map_or_default(|why| format!(": {why}"));
+            Finding::new(FindingKind::Roll, format!("a roll is {step}{wait}"))
+        }
+        RollState::Stopped { why, .. } => {
+            let finding = Finding::new(FindingKind::Roll, format!("a roll has stopped while {step}: {why}"));
+            Finding { severity: Severity::Warning, ..finding.remedy(roll.remedy()) }
+        }
+        RollState::Finished | RollState::Aborted => return None,
+    };
+    Some(finding.nodes([roll.node()]))
 }
 
 pub(super) fn findings(state: &State, inputs: &Inputs) -> Vec<Finding> {

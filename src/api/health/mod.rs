@@ -11,6 +11,7 @@ mod abridge;
 mod certificates;
 mod checks;
 mod cluster;
+mod jobs;
 mod links;
 mod local;
 mod packages;
@@ -75,6 +76,7 @@ pub(super) fn assess(
         None => voters::findings(state, inputs),
     });
     all.extend(checks::findings(state));
+    all.extend(jobs::findings(state));
     all.extend(cluster::findings(state, inputs));
     all.extend(local::findings(state, inputs));
     packages::add(state, &inputs.local, status.survives, &mut all);

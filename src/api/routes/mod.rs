@@ -34,10 +34,12 @@ mod processes;
 mod raft;
 mod replicas;
 mod revisions;
+mod roll;
 mod rollout;
 mod status;
 mod suggestions;
 mod switchover;
+mod sync;
 mod tokens;
 mod two_node;
 
@@ -68,6 +70,7 @@ pub(crate) use nodes::TermRequest;
 pub(crate) use page::page_routes;
 pub(crate) use plain::plain_routes;
 pub(crate) use plain::status_routes;
+pub(crate) use roll::{lead_roll, obstacle_to_downtime, wait_change};
 pub use status::status_of;
 pub(crate) use switchover::WithEffects;
 pub(crate) use tokens::token_command;
@@ -108,6 +111,14 @@ pub fn routes<D: Backend>(backend: D) -> Router {
         .serve(Route::RestartPackage, rollout::restart::<D>)
         .serve(Route::PackageRollout, rollout::status::<D>)
         .serve(Route::ReloadPackage, processes::reload::<D>)
+        .serve(Route::Roll, roll::view::<D>)
+        .serve(Route::BeginRoll, roll::begin::<D>)
+        .serve(Route::PlanRoll, roll::preview::<D>)
+        .serve(Route::ResumeRoll, roll::resume::<D>)
+        .serve(Route::AbortRoll, roll::abort::<D>)
+        .serve(Route::RollOutput, roll::output::<D>)
+        .serve(Route::PlanSync, sync::plan::<D>)
+        .serve(Route::SyncFiles, sync::sync::<D>)
         .serve(Route::PackageNamespace, processes::namespace::<D>)
         .serve(Route::SeedPackage, replicas::seed::<D>)
         .serve(Route::RebuildReplica, replicas::rebuild::<D>)

@@ -96,6 +96,7 @@ finding_kinds! {
     FenceUnready: Warning, false, "status", None;
     Hook: Warning, false, "hook", All;
     InvalidConfiguration: Warning, true, "configuration", None;
+    Job: Warning, false, "job", All;
     Keeper: Warning, false, "status", None;
     Link: Warning, false, "network", None;
     Maintenance: Warning, true, "maintenance", None;
@@ -112,6 +113,7 @@ finding_kinds! {
     Package: Warning, false, "package", All;
     Pair: Warning, true, "quorum", None;
     Restarted: Info, false, "status", All;
+    Roll: Info, false, "status", None;
     SplitBrain: Critical, true, "split-brain", None;
     Stale: Critical, true, "quorum", None;
     Standalone: Warning, false, "status", None;

@@ -14,6 +14,7 @@ mod quorum;
 pub(super) mod raft;
 mod reboot;
 pub mod replica;
+pub(super) mod roll;
 pub(super) mod rotate_ca;
 pub(super) mod standalone;
 pub(super) mod tokens;

@@ -99,6 +99,7 @@ pub(in crate::cli) async fn node(client: &Client, out: &Out, verb: &NodeCommand)
     let leave = match verb {
         NodeCommand::Leave(leave) => leave,
         NodeCommand::Drain(args) => return drain(client, out, args).await,
+        NodeCommand::Roll(args) => return super::roll::roll(client, out, args).await,
         NodeCommand::List => return node_list::list(client, out).await,
         NodeCommand::Undrain { node } => {
             let changed: Changed = client.call(Route::UndrainNode.of(&node), &serde_json::json!({})).await?;

@@ -9,4 +9,5 @@ pub(super) mod new;
 pub(super) mod offline;
 pub(super) mod revisions;
 pub(super) mod show;
+pub(super) mod sync;
 pub(super) mod target;

@@ -118,6 +118,7 @@ mod tests {
         let session = Some(SessionId(3));
         let mut owner = Owner { node: Some(node.clone()), token: Token(7), session };
         let mut view = PackageView {
+            jobs: Vec::new(),
             name: PackageName::new("web").unwrap(),
             revision: LogIndex(1),
             desired: Desired::Running,

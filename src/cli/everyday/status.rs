@@ -66,10 +66,34 @@ async fn all(client: &Client, out: &Out) -> Result<(), Failed> {
         return Ok(());
     }
     packages(out, &status.packages, status.stale);
+    jobs(out, &status.packages);
     restarts(out, findings);
     disabled_nodes(out, findings);
     live_packages(out, &status, live);
     Ok(())
+}
+
+fn jobs(out: &Out, packages: &[PackageView]) {
+    let mut rows = Vec::new();
+    for view in packages {
+        for job in &view.jobs {
+            let run = job.last_run.as_ref();
+            let started = when(run.map(|run| run.started));
+            let result = or_dash(run.map(|run| &run.result));
+            rows.push(vec![
+                view.name.to_string(),
+                job.unit.clone(),
+                started,
+                or_dash(job.node.as_ref()),
+                result,
+                when(job.next_run),
+            ]);
+        }
+    }
+    if !rows.is_empty() {
+        out.say("");
+        out.table(&["PACKAGE", "TIMER", "LAST RUN", "NODE", "RESULT", "NEXT RUN"], &rows);
+    }
 }
 
 fn restarts(out: &Out, findings: &[Finding]) {
@@ -186,6 +210,8 @@ async fn one(client: &Client, out: &Out, package: &PackageName) -> Result<(), Fa
     out.say("");
     let resources: Vec<Vec<String>> = view.resources.iter().flat_map(|resource| rows(&detail, resource)).collect();
     out.table(&["RESOURCE", "KIND", "STATE", "GUARANTEE", "DETAIL"], &resources);
+    jobs(out, std::slice::from_ref(view));
+    view.jobs.iter().filter_map(|job| job.problem.as_ref()).for_each(|problem| out.warn(problem));
     out.say("");
     let nodes: Vec<Vec<String>> = view
         .nodes

@@ -12,6 +12,7 @@ use crate::cli::administration::members::RaftAdd;
 use crate::cli::administration::node::{Drain, Leave, NodeStop, capacity};
 use crate::cli::administration::raft::StepDown;
 use crate::cli::administration::replica::Adopt;
+use crate::cli::administration::roll::NodeRoll;
 use crate::cli::administration::rotate_ca::RotateCa;
 use crate::cli::administration::standalone::ForceStandalone;
 use crate::cli::administration::tokens::TokenOptions;
@@ -89,6 +90,12 @@ pub enum NodeCommand {
         /// The node
         node: NodeName,
     },
+    /// Drain each node in turn, run a command there, and reboot it if asked
+    ///
+    /// Standbys come first. The cluster stores the roll, so it outlasts this command and the reboot of this node. It goes
+    /// on only while the cluster is as healthy as before, and stops at the first failure with that node drained.
+    #[command(after_help = crate::cli::administration::roll::EXAMPLES)]
+    Roll(NodeRoll),
     /// Set a node's capacities, which packages consume through `needs`: `pkgctl node set n1 memory=64`
     Set {
         /// The node

@@ -11,6 +11,7 @@ use crate::cli::definitions::import;
 use crate::cli::definitions::init::Delete;
 use crate::cli::definitions::new::New;
 use crate::cli::definitions::show::Show;
+use crate::cli::definitions::sync::SyncFiles;
 use crate::cli::definitions::target::{CheckCommand, InitCommand};
 use crate::cli::everyday::exec::Exec;
 use crate::cli::everyday::logs::Logs;
@@ -57,6 +58,12 @@ pub enum Command {
     /// All files are validated before anything is changed. New packages are halted until `pkgctl run`.
     #[command(after_help = examples::APPLY)]
     Apply(Apply),
+    /// Copy a package's files and units from one node to its others
+    ///
+    /// It copies what differs in `compare_files` and in the package's units and drop-ins. It keeps the replaced versions,
+    /// deletes nothing, and restarts no service. A node on which `validate` fails gets its previous files back.
+    #[command(after_help = crate::cli::definitions::sync::EXAMPLES)]
+    Sync(SyncFiles),
     /// Check that a package's nodes meet its requirements (read-only)
     #[command(after_help = examples::CHECK)]
     Check(CheckCommand),

@@ -61,10 +61,12 @@ pub(super) fn remove_node(state: &mut State, node: NodeId, name: &NodeName) {
         // The leader's next reports update these.
         outages: _,
         service_problems: _,
+        roll: _,
         // History, which may name former members.
         events: _,
         revisions: _,
         recoveries: _,
+        jobs: _,
         copy_history: _,
         standalone: _,
         // Not about individual nodes.
@@ -157,6 +159,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         owed_stops,
         evidence,
         recoveries,
+        jobs,
         check_warnings,
         displaced,
         // These have entries for packages within them.
@@ -214,6 +217,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         credentials: _,
         told: _,
         rotation: _,
+        roll: _,
     } = state;
     packages.remove(package);
     was_unenforced.remove(package);
@@ -228,6 +232,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
     evidence.remove(package);
     recoveries.remove(package);
     check_warnings.remove(package);
+    jobs.remove(package);
     displaced.remove(package);
     unconfirmed_halts.retain(|(halted, _)| halted != package);
     maintenance.packages.remove(package);

@@ -22,6 +22,7 @@ mod everywhere;
 mod expire;
 mod fence;
 mod hooks;
+mod jobs;
 mod keep_running;
 mod keys;
 mod kv;
@@ -39,11 +40,13 @@ mod readiness;
 mod reboot;
 mod recovery;
 mod replication;
+mod roll;
 mod rollout;
 mod session;
 mod standalone;
 mod step;
 mod switchover;
+mod sync;
 mod two_node;
 mod validation;
 pub(super) mod wording;
@@ -214,6 +217,11 @@ fn dispatch(step: &mut Step, command: &Command) -> Result<Reply, Rejected> {
         Command::SetProfile { profile } => cluster::set_profile(step, *profile),
         Command::Retime { session, ttl, after } => session::retime(step, *session, *ttl, *after),
         Command::ChangeCredentials(change) => credentials::change(step, change),
+        Command::RecordSync { package, from, to, paths } => sync::record(step, package, from, to, paths),
+        Command::ChangeRoll(change) => roll::change(step, change),
+        Command::ReportTimer { package, token, resource, reading } => {
+            jobs::report(step, package, *token, resource, reading)
+        }
         Command::RotateKey => keys::rotate(step),
         Command::AddKey { id, key } => keys::add(step, *id, key),
         Command::HaveKeys { node, nonce, at } => keys::confirm(step, *node, *nonce, *at),

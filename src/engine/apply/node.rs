@@ -154,8 +154,9 @@ pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>)
     let id = step.named(node)?;
     let drained = Directive::new(clip(step.by), step.wall, until);
     let retries = super::switchover::draining(step.state, id);
+    let was_rolls = super::roll::release_drain(step.state, node);
     let before = step.state.drained.get(&id);
-    if before.is_some_and(|before| before.until == until) {
+    if !was_rolls && before.is_some_and(|before| before.until == until) {
         return Ok(if retries { Reply::Done } else { Reply::Already });
     }
     let why = wording::node_drained(step.state.level, node);
@@ -166,6 +167,7 @@ pub(super) fn drain(step: &mut Step, node: &NodeName, until: Option<WallMillis>)
 
 pub(super) fn undrain(step: &mut Step, node: &NodeName) -> Result<Reply, Rejected> {
     let id = step.named(node)?;
+    super::roll::release_drain(step.state, node);
     if step.state.drained.remove(&id).is_none() {
         return Ok(Reply::Already);
     }

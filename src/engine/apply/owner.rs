@@ -154,6 +154,7 @@ fn end_ownership(
     let cause = step.cause(&event.why.to_string());
     let since = step.wall;
     let counts = step.state.supports(Feature::FailureBackoff);
+    super::jobs::ownership_ends(step, package);
     let entry = step.package_mut(package)?;
     entry.owner = None;
     entry.report = None;

@@ -43,6 +43,7 @@ pub(super) fn run(step: &mut Step, package: &PackageName, node: Option<&NodeName
     let is_unowned = entry.owner.is_none();
     if was_halted && is_unowned {
         copy_history::restarted(step.state, package);
+        super::jobs::end_halt(step.state, package);
     }
     if was_halted || is_unowned {
         recovery::start_requested(step, package);

@@ -250,6 +250,7 @@ impl<'a> Step<'a> {
         }
         for package in &owned {
             super::recovery::failed(self, package, why);
+            super::jobs::ownership_ends(self, package);
         }
         owned
     }

@@ -8,6 +8,7 @@
 
 pub(crate) mod containment;
 pub mod everywhere;
+pub mod jobs;
 pub mod revisions;
 pub(crate) mod rollout;
 pub mod supervisor;

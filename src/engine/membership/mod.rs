@@ -7,6 +7,7 @@
 
 pub mod fence;
 pub(crate) mod peer_report;
+pub mod roll;
 pub mod standalone;
 pub(crate) mod tolerance;
 pub mod tuning;

@@ -63,7 +63,7 @@ impl Changed {
     /// Adds the packages that a command can change.
     pub(crate) fn record(&mut self, command: &Command) {
         match command {
-            Command::Kv(_) => {}
+            Command::Kv(_) | Command::RecordSync { .. } => {}
             Command::Assign { package, .. }
             | Command::ChangeReplication { package, .. }
             | Command::ClearFailure { package, .. }
@@ -77,6 +77,7 @@ impl Changed {
             | Command::ReportReadiness { package, .. }
             | Command::ReportRestarts { package, .. }
             | Command::ReportStop { package, .. }
+            | Command::ReportTimer { package, .. }
             | Command::RunPackage { package, .. }
             | Command::ReportLocalHealth { package, .. }
             | Command::StopPackage { package, .. } => self.add(package),

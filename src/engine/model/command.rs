@@ -548,6 +548,17 @@ pub enum Command {
     Kv(kv::Txn),
     /// Makes a node on which the package failed eligible again.
     ClearFailure { package: PackageName, node: NodeName },
+    /// Begins, advances or ends the maintenance of every node in turn.
+    ChangeRoll(Box<crate::engine::membership::roll::RollChange>),
+    /// Reports the state of a timer and of its job on the owner.
+    ReportTimer {
+        package: PackageName,
+        token: Token,
+        resource: crate::package::ResourceName,
+        reading: crate::engine::lifecycle::jobs::TimerReading,
+    },
+    /// Records in the audit trail that `pkgctl sync` is about to write these paths.
+    RecordSync { package: PackageName, from: NodeName, to: NodeName, paths: Vec<String> },
     /// Reports whether a node would send notifications as the leader.
     ReportNotifier { node: NodeId, has_target: bool },
     /// Reports the owner's restarts in place, for `status` only.

@@ -204,6 +204,8 @@ features! {
     CheckWarnings = EIGHTH,
     /// A Redis primary reports that it refuses every write.
     WriteRefusals = EIGHTH,
+    /// Owners report the runs of timers, and missed ones are made up.
+    JobRecords = EIGHTH,
 }
 
 impl State {
@@ -280,7 +282,11 @@ impl Command {
     /// member has reported support for the new level.
     pub fn level(&self) -> Level {
         match self {
-            Command::BeginMaintenance { until: None, .. } | Command::WarnOfMaintenance { .. } => Level::EIGHTH,
+            Command::BeginMaintenance { until: None, .. }
+            | Command::WarnOfMaintenance { .. }
+            | Command::RecordSync { .. }
+            | Command::ChangeRoll(_)
+            | Command::ReportTimer { .. } => Level::EIGHTH,
             Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
             Command::EndStopWait { .. } | Command::ReportQuorumLoss { .. } | Command::ReportChecks { .. } => {
                 Level::EIGHTH
@@ -407,7 +413,8 @@ mod tests {
             (
                 8,
                 "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance \
-                 MeasuredFenceDelay ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals",
+                 MeasuredFenceDelay ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals \
+                 JobRecords",
             ),
         ];
         let mut pinned = 0;

@@ -224,6 +224,8 @@ pub enum Rejected {
     /// Any other invalid command.
     #[error("{0}")]
     Invalid(String),
+    #[error("{0}")]
+    Roll(String),
 }
 
 impl Rejected {

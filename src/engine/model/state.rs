@@ -16,9 +16,11 @@ use crate::engine::kv::Tree;
 use crate::engine::lease::coverage::Coverage;
 use crate::engine::lifecycle::containment::{Containment, OwedStop};
 use crate::engine::lifecycle::everywhere::LocalReport;
+use crate::engine::lifecycle::jobs::JobRecord;
 use crate::engine::lifecycle::revisions::Revisions;
 use crate::engine::lifecycle::rollout::Rollout;
 use crate::engine::membership::fence::{Awaiting, FenceDevice, Fencing, LeveledDevice};
+use crate::engine::membership::roll::Roll;
 use crate::engine::membership::standalone::Standalone;
 use crate::engine::membership::two_node::TwoNode;
 use crate::engine::network::interfaces::{ContestedAddresses, DeadInterfaces};
@@ -210,6 +212,12 @@ pub struct State {
     /// Outages that have been reported and have not ended, from level 3 on.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub outages: BTreeSet<Outage>,
+    /// The runs of each timer, from level 8 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<PackageName, BTreeMap<crate::package::ResourceName, JobRecord>>,
+    /// The current or the latest `node roll`, from level 8 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roll: Option<Roll>,
     /// The progress of the datagram key's rotation.
     #[serde(default)]
     pub rotation: Rotation,

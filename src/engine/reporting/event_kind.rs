@@ -124,6 +124,10 @@ event_kinds! {
         Unready = "unready", Warning, Own;
         Ready = "ready", Info, Own, ends Unready;
         LongMaintenance = "long_maintenance", Warning, Own;
+        JobFailed = "job_failed", Warning, Own;
+        JobSucceeded = "job_succeeded", Info, Own, ends JobFailed;
+        RollStopped = "roll_stopped", Warning, Own;
+        RollReleased = "roll_released", Info, Own, ends RollStopped;
         Moved = "moved", Info, Own;
         Running = "running", Info, Package;
         Run = "run", Info, Own;
@@ -153,6 +157,7 @@ event_kinds! {
         Undrained = "undrained", Own;
         MaintenanceStarted = "maintenance", Own;
         MaintenanceEnded = "maintained", Own;
+        Roll = "roll", Own;
         TwoNode = "two_node", Own;
         Standalone = "standalone", Own;
         StandaloneEnded = "whole", Own;
@@ -182,6 +187,7 @@ event_kinds! {
         Cleared = "cleared", Own;
         Restart = "restart", Own;
         Restored = "restored", Own;
+        Sync = "sync", Own;
 
         // Reports of the nodes
         Starting = "starting", Own;

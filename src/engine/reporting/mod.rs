@@ -13,7 +13,7 @@
 //! - [`output`] and `package_log`: the output of programs, and the format of a package's log. `log_times`: when its lines were captured.
 
 pub(crate) mod check_warning;
-pub(crate) mod drift;
+pub mod drift;
 pub mod event;
 mod event_kind;
 pub mod incident;

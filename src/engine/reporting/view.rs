@@ -15,6 +15,7 @@ use self::nodes::node_view;
 pub(in crate::engine) use self::problems::access_problem;
 use self::problems::is_still_serving;
 pub(crate) use self::problems::unserved;
+use crate::engine::lifecycle::jobs::JobView;
 use crate::engine::model::state::{Desired, PackageEntry, ResourceReport, ResourceState};
 use crate::engine::reporting::serving::Service;
 use crate::engine::scheduling::dependencies;
@@ -87,6 +88,9 @@ pub struct PackageView {
     pub resources: Vec<ResourceView>,
     /// The nodes of its list, in its order of preference.
     pub nodes: Vec<NodeView>,
+    /// Its timers that have reported.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<JobView>,
 }
 
 impl PackageView {
@@ -181,6 +185,7 @@ pub fn package_view(state: &State, name: &PackageName) -> Option<PackageView> {
             && owner.is_some_and(|owner| is_still_serving(state, entry, owner)),
         resources: entry.definition.resources.iter().map(|resource| resource_view(state, entry, resource)).collect(),
         nodes: entry.definition.nodes.iter().map(|node| node_view(state, entry, node)).collect(),
+        jobs: state.job_views(entry),
     })
 }
 

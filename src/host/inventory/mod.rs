@@ -51,6 +51,37 @@ pub(crate) async fn list(packages: &[(Package, Vec<String>)], key: [u8; 32]) -> 
     trees
 }
 
+/// What a path leads to, by relative path and without times. None if any of it cannot be compared. It can hang.
+pub(super) fn contents(path: &str, mounts: &[String]) -> Option<BTreeMap<String, FileEntry>> {
+    let walk =
+        Walk::new(Root { source: Source::Listed(path.to_owned()), mounts: mounts.to_vec() }, [0; 32], Arc::default());
+    walk.run();
+    let root = walk.name();
+    let mut contents = BTreeMap::new();
+    for (name, entry) in walk.entries() {
+        let entry = match entry {
+            FileEntry::Unknown(_) | FileEntry::File { is_partial: true, .. } => return None,
+            FileEntry::File { digest, is_partial, .. } => FileEntry::File { digest, modified: None, is_partial },
+            other => other,
+        };
+        contents.insert(name.trim_prefix(root.as_str()).to_owned(), entry);
+    }
+    Some(contents)
+}
+
+/// A package's units, and the jobs of its timers.
+pub(super) async fn units_with_jobs(package: &Package) -> Result<BTreeSet<String>, String> {
+    let mut programs = unit_programs(&[(package.clone(), Vec::new())]).await;
+    let mut units = BTreeSet::new();
+    for unit in roots::units_of(package) {
+        match programs.remove(&unit) {
+            Some(Ok(programs)) => units.extend([unit, programs.service]),
+            Some(Err(_)) | None => return Err(format!("systemd has not described {unit}; try again")),
+        }
+    }
+    Ok(units)
+}
+
 /// The units that systemd does not describe in time are left out.
 async fn unit_programs(packages: &[(Package, Vec<String>)]) -> BTreeMap<String, Result<Programs, GapCause>> {
     let mut queries = Vec::new();

@@ -117,7 +117,7 @@ pub(super) fn script_of(command: &[String]) -> Option<&String> {
 }
 
 /// A unit's file and its drop-ins, except the one that pkgctl writes.
-pub(super) fn unit_files(unit: &str) -> Vec<PathBuf> {
+pub(in crate::host) fn unit_files(unit: &str) -> Vec<PathBuf> {
     let search_path: Vec<PathBuf> = [CONTROL_DIR].iter().chain(&UNIT_DIRS).map(PathBuf::from).collect();
     let mut all = files::on_disk(unit, &search_path);
     all.retain(|path| !path.ends_with(DROP_IN));

@@ -90,9 +90,14 @@ impl Services {
             }
         }
         if changed {
-            self.bus().await?.manager.reload().await.map_err(systemd_error)?;
+            self.reload().await?;
         }
         Ok(is_complete)
+    }
+
+    /// Has systemd read its unit files again.
+    pub(crate) async fn reload(&self) -> UnitResult<()> {
+        self.bus().await?.manager.reload().await.map_err(systemd_error)
     }
 
     /// Returns when systemd has reloaded its units.

@@ -70,6 +70,12 @@ pub(super) trait Unit {
     #[zbus(property(emits_changed_signal = "false"))]
     fn active_state(&self) -> zbus::Result<String>;
     #[zbus(property(emits_changed_signal = "false"))]
+    fn sub_state(&self) -> zbus::Result<String>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn inactive_exit_timestamp(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
+    fn inactive_enter_timestamp(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"))]
     fn condition_result(&self) -> zbus::Result<bool>;
     #[zbus(property(emits_changed_signal = "false"))]
     fn binds_to(&self) -> zbus::Result<Vec<String>>;
@@ -110,6 +116,12 @@ pub(super) trait Unit {
 pub(super) trait Timer {
     #[zbus(property(emits_changed_signal = "false"))]
     fn timers_calendar(&self) -> zbus::Result<Vec<(String, String, u64)>>;
+    #[zbus(property(emits_changed_signal = "false"), name = "LastTriggerUSec")]
+    fn last_trigger_us(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"), name = "NextElapseUSecRealtime")]
+    fn next_elapse_realtime(&self) -> zbus::Result<u64>;
+    #[zbus(property(emits_changed_signal = "false"), name = "NextElapseUSecMonotonic")]
+    fn next_elapse_monotonic(&self) -> zbus::Result<u64>;
 }
 
 #[proxy(interface = "org.freedesktop.systemd1.Service", default_service = "org.freedesktop.systemd1")]

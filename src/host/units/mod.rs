@@ -2,7 +2,7 @@
 //!
 //! - `bus`: the connection. `bond`: the drop-in that binds a service to its lease. `binding`: when it is written and
 //!   removed.
-//! - `timer`: timers and their jobs. `activity`, `package_locks`: starts and stops that pkgctl did not request.
+//! - `timer`: timers and their jobs. `job`: their runs. `activity`, `package_locks`: starts and stops that pkgctl did not request.
 //! - `container`: the units that pkgctl generates for containers.
 //! - `sessions`: the shutdown order of servers started through `su`. `programs`: the commands that a unit runs.
 //! - `stop`: graceful stops. `inspect`, `dependencies`: facts for containment checks.
@@ -19,6 +19,7 @@ mod dependencies;
 mod failure;
 pub(crate) mod files;
 pub(crate) mod inspect;
+mod job;
 pub(crate) mod journal;
 mod outdated;
 mod package_locks;
@@ -30,14 +31,16 @@ pub(crate) mod tag;
 mod timer;
 mod working_directory;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::timeout;
 
 use self::bus::{Bus, JobKind, Loaded, UnitResult, systemd_error};
+use crate::engine::WallMillis;
 use crate::package::kind::systemd::is_timer;
 use crate::resource::OperationError;
 
@@ -52,6 +55,8 @@ pub struct Services {
     unfenced: std::sync::Mutex<BTreeSet<String>>,
     /// Start times of resources, each with a service that was already running then.
     preexisting: std::sync::Mutex<BTreeSet<(u64, String)>>,
+    /// The time from which each timer counts at its next start, if that is not the present.
+    catch_ups: std::sync::Mutex<BTreeMap<String, WallMillis>>,
     /// Identifies this agent in drop-ins; none for the system's own agent.
     owner: Option<String>,
 }
@@ -101,8 +106,9 @@ impl Services {
             self.bind(&bus, &loaded, unit).await?;
             open.await.map_err(|_| "the unit's supervisor process (leash) did not start".to_owned())?;
             if is_timer(unit) && !loaded.is_active().await? {
+                let from = self.catch_ups.lock().unwrap_or_else(PoisonError::into_inner).remove(unit);
                 let unit = unit.to_owned();
-                blocking(move || timer::skip_missed_runs(&unit)).await??;
+                blocking(move || timer::count_from(&unit, from)).await??;
             }
             begin(&bus, &loaded, unit).await
         };
@@ -116,6 +122,18 @@ impl Services {
             }
             Err(why) => Err(OperationError::Failed(why)),
         }
+    }
+
+    /// Has a persistent timer make up for the runs since `from` at its next start. Returns whether it is persistent.
+    pub(crate) async fn prepare_timer(&self, unit: &str, from: Option<WallMillis>) -> bool {
+        let name = unit.to_owned();
+        let is_persistent = blocking(move || job::is_persistent(&name)).await == Ok(true);
+        let mut catch_ups = self.catch_ups.lock().unwrap_or_else(PoisonError::into_inner);
+        match from.filter(|_| is_persistent) {
+            Some(from) => catch_ups.insert(unit.to_owned(), from),
+            None => catch_ups.remove(unit),
+        };
+        is_persistent
     }
 
     /// Checks that a service is running.

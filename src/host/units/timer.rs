@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use super::bond::{self, Binding, Role};
 use super::bus::{Bus, Loaded, UnitResult, systemd_error};
+use crate::engine::WallMillis;
 use crate::host::clock::wall_now;
 use crate::package::kind::systemd::{default_job, is_timer};
 
@@ -60,16 +61,18 @@ pub(super) fn shared_job(timer: &str, job: &str) -> (String, String) {
     )
 }
 
-/// Records that the timer has just fired, because this node's record says nothing about runs on other nodes.
+/// Records that the timer last fired at `from`, or else just now, because this node's record says nothing about runs on other nodes.
 /// Deleting the record is not enough: some versions of systemd then count from the timer's previous activation.
-pub(super) fn skip_missed_runs(unit: &str) -> Result<(), String> {
+pub(super) fn count_from(unit: &str, from: Option<WallMillis>) -> Result<(), String> {
     if !Binding::of(unit).is_some_and(|binding| matches!(binding.role, Role::Timer { has_calendar: true, .. })) {
         return Ok(());
     }
     let stamp = Path::new(STAMPS).join(format!("stamp-{unit}"));
     let touch = || -> io::Result<()> {
         fs::create_dir_all(STAMPS)?;
-        File::create(&stamp)?.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0))
+        // A trigger's time is rounded down, and must not be before the time at which it was due.
+        let time = from.map_or(u64::MAX, |from| from.0 + 1).min(wall_now().0);
+        File::create(&stamp)?.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(time))
     };
     touch().map_err(|error| format!("cannot update {}: {error}", stamp.display()))
 }

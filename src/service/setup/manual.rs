@@ -121,6 +121,7 @@ const FILES: &[(&str, &[u8])] = files![
     "docs/reference/replication.md",
     "docs/reference/security.md",
     "docs/reference/storage.md",
+    "docs/reference/sync.md",
     "docs/reference/systemd.md",
     "docs/reference/two-nodes.md",
     "docs/reference/updates.md",

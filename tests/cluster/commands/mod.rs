@@ -11,5 +11,7 @@ mod raft_store_rows;
 mod raft_stores;
 mod reruns;
 mod revisions;
+mod roll;
 mod several_packages;
+mod sync;
 mod validation;

@@ -15,10 +15,13 @@ use pkgctl::api::figures::Figures;
 use pkgctl::api::local::Local;
 use pkgctl::api::routes::{LocalBackend, local_routes, routes};
 use pkgctl::api::types::raft::{LeavePlan, LeaveRequest, Left, StandaloneBegun, StandalonePlan, StandaloneRequest};
+use pkgctl::api::types::roll::RollOutput;
+use pkgctl::api::types::sync::SyncError;
 use pkgctl::api::types::{Examined, Failure, LogPart, LogWindow, MeasuredNode, NotifyOutcome};
 use pkgctl::engine::check::consistent;
 use pkgctl::engine::kv::Range;
 use pkgctl::engine::membership::fence::call::{CommandOutcome, FenceAsk};
+use pkgctl::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
 use pkgctl::engine::reporting::scan::{EventStream, Scan};
 use pkgctl::engine::scheduling::planner::Note;
 use pkgctl::engine::{Command, LogIndex, NodeId, Reply, State, WallMillis, apply};
@@ -61,6 +64,22 @@ impl Backend for StubBackend {
 
     async fn fence_ask(&self, _: NodeId, _: FenceAsk) -> CommandOutcome {
         CommandOutcome::Absent
+    }
+
+    async fn file_manifest(&self, _: NodeId, _: Selection) -> Result<Manifest, SyncError> {
+        Ok(Manifest::default())
+    }
+
+    async fn file_changes(&self, _: NodeId, _: Selection, _: Manifest) -> Result<Changes, SyncError> {
+        Ok(Changes::default())
+    }
+
+    async fn install_files(&self, _: NodeId, _: NodeId, _: Transfer) -> SyncOutcome {
+        SyncOutcome::Failed { why: "no files".to_owned() }
+    }
+
+    async fn roll_output(&self, _: NodeId, _: LogIndex) -> Result<RollOutput, String> {
+        Err("no output".to_owned())
     }
 
     async fn examine(&self, _: Package) -> Vec<Examined> {

@@ -32,6 +32,7 @@ impl<P: Platform> KeeperHost<P> {
         target.resource.set_route_metric(consensus.read(|state| route_metric(state, &target.package)));
         let target = &target;
         self.prepare_container(target).await?;
+        self.prepare_timer(consensus, target).await;
         let Some(inspector) = self.inspector_for(target) else {
             return resource::start(self, target).await;
         };

@@ -20,6 +20,7 @@ mod redis;
 mod redis_model;
 mod replication;
 mod revisions;
+mod roll;
 mod rollout;
 mod serving;
 mod standalone;

@@ -4,6 +4,7 @@
 //! That agent reduces them to a [`FileReport`], which has no digests. Nothing is stored.
 
 mod compare;
+pub mod sync;
 #[cfg(test)]
 mod tests;
 

@@ -205,6 +205,9 @@ fn propose(command: &Command, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         | Command::ConfirmUnlisted
         | Command::EndStandalone
         | Command::RotateKey
+        | Command::ReportTimer { .. }
+        | Command::ChangeRoll(_)
+        | Command::RecordSync { .. }
         | Command::SetProfile { .. }
         | Command::Retime { .. }
         | Command::ReportOutages { .. }

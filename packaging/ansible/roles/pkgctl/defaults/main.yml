@@ -9,3 +9,4 @@ pkgctl_start: new
 pkgctl_allow_restart: false
 pkgctl_wait_seconds: 300
 pkgctl_reboot_seconds: 1200
+pkgctl_roll_command: []
