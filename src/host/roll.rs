@@ -13,7 +13,7 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use super::command::{self, Keep};
-use super::{boot, systemd};
+use super::{boot, loopback_demo, systemd};
 use crate::atomic_file::{self, PRIVATE, sync_parent};
 use crate::config::Places;
 use crate::engine::membership::fence::call::CommandOutcome;
@@ -131,6 +131,10 @@ impl StepFiles {
     pub(crate) fn claim_reboot(&self) -> io::Result<()> {
         if !systemd::is_booted() {
             return Err(io::Error::other("the node does not run systemd"));
+        }
+        // It sees the systemd of the machine that runs the demo.
+        if loopback_demo::is_node() {
+            return Err(io::Error::other("a node of the demo cannot reboot"));
         }
         // A claim without this record would look like a completed reboot.
         self.create_parents()?;

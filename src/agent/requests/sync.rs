@@ -14,7 +14,6 @@ use crate::agent::platform::{FetchPart, Platform};
 use crate::api::types::sync::{INSTALL_WITHIN, LIST_WITHIN, SyncError};
 use crate::engine::NodeId;
 use crate::engine::reporting::drift::sync::{Changes, Manifest, Selection, SyncOutcome, Transfer};
-use crate::engine::reporting::output::plain_text;
 use crate::engine::reporting::package_log::format_timestamp;
 use crate::engine::scheduling::placement::requirements::Held;
 use crate::package::{Occasion, Outcome, Package};
@@ -181,8 +180,7 @@ impl<P: Platform> Agent<P> {
             let held = Held::by(state, self.me, Occasion::Request);
             (state.requirements(package, self.me, &held), state.mount_points(package))
         });
-        let redactor = self.redactor().await;
-        let describe = |resource, what: &str| plain_text(&redactor.redact(&format!("{resource}: {what}")));
+        let describe = |resource, what: &str| format!("{resource}: {what}");
         let mut unverified = Vec::new();
         for requirement in requirements.iter().filter(|requirement| requirement.is_validation()) {
             for outcome in

@@ -30,6 +30,7 @@ Examples:
 
 /// `pkgctl node roll`.
 #[derive(Clone, Debug, Parser)]
+#[command(override_usage = "pkgctl node roll [OPTIONS] [--reboot] [-- <COMMAND>...]")]
 #[command(group = clap::ArgGroup::new("work").required(true).multiple(true))]
 #[command(group = clap::ArgGroup::new("existing").args(["follow", "resume", "abort", "output"]).conflicts_with_all(NEW))]
 pub struct NodeRoll {

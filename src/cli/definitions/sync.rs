@@ -92,6 +92,9 @@ fn show_plan(out: &Out, plan: &SyncReport) {
         };
         out.say(&format!("skipping {}: {why}", path.escape_debug()));
     }
+    if plan.nodes.is_empty() && plan.unreachable.is_empty() {
+        out.say(&format!("the package has no member other than {from}; there is nothing to write"));
+    }
     for NodeSync { node, writes, extra, .. } in &plan.nodes {
         if writes.is_empty() {
             out.say(&format!("{node}: nothing to write"));

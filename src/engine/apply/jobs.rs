@@ -69,16 +69,18 @@ fn begin_activation(step: &mut Step, package: &PackageName, record: &mut JobReco
 
 fn record_run(step: &mut Step, package: &PackageName, record: &mut JobRecord, node: NodeName, run: &Run) {
     let run = Run { detail: clip(&run.detail), ..run.clone() };
-    let is_known = |(_, last): &(NodeName, Run)| last.started == run.started && last.result != RunResult::Running;
+    let is_known = |(_, last): &(NodeName, Run)| {
+        last.started == run.started && (last.result == run.result || last.result == RunResult::Interrupted)
+    };
     if record.last_run.as_ref().is_some_and(is_known) {
         return;
     }
     let what = format!("the run of {} on {node}", format_timestamp(run.started));
     match run.result {
-        RunResult::Running => {}
+        RunResult::Running | RunResult::Skipped => {}
         RunResult::Succeeded => {
-            if record.problem.take().is_some() {
-                record.notified = None;
+            record.problem = None;
+            if record.notified.take().is_some() {
                 step.record(
                     NewEvent::new(EventKind::JobSucceeded, format!("{}: {what} has succeeded", record.unit))
                         .package(package),
@@ -122,5 +124,6 @@ pub(super) fn ownership_ends(step: &mut Step, package: &PackageName) {
 pub(super) fn end_halt(state: &mut State, package: &PackageName) {
     for record in state.jobs.get_mut(package).into_iter().flat_map(|records| records.values_mut()) {
         record.reading = None;
+        record.problem = None;
     }
 }

@@ -110,8 +110,10 @@ fn enter(step: &mut Step, roll: Roll, next: RollStep) -> Roll {
 
 /// An operator's drain stays as it is.
 fn drain(step: &mut Step, roll: &mut Roll) {
-    if step.state.node_named(roll.node()).is_some_and(|node| !step.state.drained.contains_key(&node)) {
-        roll.owns_drain = node::drain(step, roll.node(), None).is_ok();
+    let Some(id) = step.state.node_named(roll.node()).filter(|id| !step.state.drained.contains_key(id)) else { return };
+    roll.owns_drain = node::drain(step, roll.node(), None).is_ok();
+    if let Some(directive) = step.state.drained.get_mut(&id) {
+        directive.by = "a roll".to_owned();
     }
 }
 

@@ -57,6 +57,8 @@ pub(crate) enum RunResult {
     Succeeded,
     Failed,
     Interrupted,
+    /// A condition of the job was not met.
+    Skipped,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

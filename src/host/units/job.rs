@@ -24,6 +24,11 @@ impl Services {
         let last_trigger = timer.timer.last_trigger_us().await.map_err(systemd_error)?;
         let calendar = timer.timer.timers_calendar().await.map_err(systemd_error)?;
         let due = calendar.into_iter().filter_map(|(_, _, next)| wall(next)).min().filter(|_| is_active);
+        let loaded = bus.unit(&job).await?;
+        let run = match unstarted_run(&loaded, last_trigger).await? {
+            Some(run) => Some(run),
+            None => last_run(&loaded, &job).await?,
+        };
         let name = unit.to_owned();
         let reading = TimerReading {
             activated,
@@ -33,7 +38,7 @@ impl Services {
             due,
             is_imminent: due.is_some_and(|due| due.0 <= wall_now().0 + ANNOUNCE_BEFORE.0),
             next: next_run(&timer).await?,
-            run: last_run(&bus.unit(&job).await?, &job).await?.filter(|run| run.started >= activated),
+            run: run.filter(|run| run.started >= activated),
         };
         // The timer or the job can change between two properties.
         let is_consistent = timer.timer.last_trigger_us().await.map_err(systemd_error)? == last_trigger;
@@ -56,30 +61,59 @@ async fn next_run(timer: &Loaded) -> UnitResult<Option<WallMillis>> {
     Ok(by_calendar.into_iter().chain(by_interval).min())
 }
 
+/// The outcome of the latest trigger, if that did not start the job. Such a trigger changes none of the job's times.
+async fn unstarted_run(job: &Loaded, trigger_us: u64) -> UnitResult<Option<Run>> {
+    let Some(started) = wall(trigger_us) else { return Ok(None) };
+    let unit = &job.unit;
+    // Once no start is queued, the other properties show its result.
+    let is_queued = unit.job().await.map_err(systemd_error)?.0 != 0;
+    if is_queued
+        || job.is_active().await?
+        || unit.inactive_enter_timestamp().await.map_err(systemd_error)? >= trigger_us
+    {
+        return Ok(None);
+    }
+    let (conditions_tested, are_conditions_met, assertions_tested, are_assertions_met, result) = futures::try_join!(
+        unit.condition_timestamp(),
+        unit.condition_result(),
+        unit.assert_timestamp(),
+        unit.assert_result(),
+        job.service.result()
+    )
+    .map_err(systemd_error)?;
+    let (result, detail) = if conditions_tested >= trigger_us && !are_conditions_met {
+        (RunResult::Skipped, "")
+    } else if assertions_tested >= trigger_us && !are_assertions_met {
+        (RunResult::Failed, "it did not start, because an assertion has failed")
+    } else if result == "start-limit-hit" {
+        (RunResult::Failed, "it did not start, because of its StartLimitBurst=")
+    } else {
+        (RunResult::Failed, "it did not start, because a unit that it requires has failed or is missing")
+    };
+    Ok(Some(Run { started, ended: Some(started), result, detail: detail.to_owned() }))
+}
+
 async fn last_run(job: &Loaded, name: &str) -> UnitResult<Option<Run>> {
     let began = async || job.unit.inactive_exit_timestamp().await.map(wall).map_err(systemd_error);
     let Some(started) = began().await? else { return Ok(None) };
-    let running = Run { started, ended: None, result: RunResult::Running, detail: String::new() };
-    let run = match job.unit.active_state().await.map_err(systemd_error)?.as_str() {
-        state @ ("inactive" | "failed") => {
-            let ended = wall(job.unit.inactive_enter_timestamp().await.map_err(systemd_error)?);
-            if state == "failed" {
-                Run {
-                    ended,
-                    result: RunResult::Failed,
-                    detail: failure::reason(job, name, "no reason is known").await,
-                    started,
-                }
-            } else {
-                Run { ended, result: RunResult::Succeeded, ..running }
-            }
-        }
-        // With `RemainAfterExit=yes`, a job stays active after its end.
-        "active" if job.unit.sub_state().await.map_err(systemd_error)? == "exited" => {
-            Run { result: RunResult::Succeeded, ..running }
-        }
-        _ => running,
-    };
+    let is_active = job.is_active().await?;
+    // A job stays active with `RemainAfterExit=yes`, and until its next attempt with `Restart=`.
+    let is_over =
+        !is_active || matches!(job.unit.sub_state().await.map_err(systemd_error)?.as_str(), "exited" | "auto-restart");
+    let mut run = Run { started, ended: None, result: RunResult::Running, detail: String::new() };
+    if !is_active {
+        run.ended = wall(job.unit.inactive_enter_timestamp().await.map_err(systemd_error)?);
+    }
+    if is_over {
+        run.result = match job.service.result().await.map_err(systemd_error)?.as_str() {
+            "success" => RunResult::Succeeded,
+            "exec-condition" => RunResult::Skipped,
+            _ => RunResult::Failed,
+        };
+    }
+    if run.result == RunResult::Failed {
+        run.detail = failure::reason(job, name, "no reason is known").await;
+    }
     if began().await? != Some(started) {
         return Err("the job has started again".to_owned());
     }

@@ -35,7 +35,11 @@ fn sync_copies_what_differs_and_restores_what_does_not_validate() {
 
     expect(run(&bench, "n1", "sync testpkg1 --from n2"), 2, &format!("n3: create {own}/conf/password"));
     expect(run(&bench, "n1", "sync testpkg1 --from n2 /etc/passwd --yes"), 4, "neither in `compare_files`");
-    expect(run(&bench, "n1", "sync testpkg1 --from n2 --yes"), 1, "cannot sync n3: program: 'validate' fails");
+    expect(
+        run(&bench, "n1", "sync testpkg1 --from n2 --yes"),
+        1,
+        "cannot sync n3: program: 'validate' fails: ‹exit code 1",
+    );
     assert_eq!([contents("n1"), contents("n3")], [before.clone(), before]);
 
     shell("n2", "echo valid again >conf/main");

@@ -51,7 +51,8 @@ class Connection(ConnectionBase):
 
     def _run(self, words, stdin):
         environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LANG": "C.UTF-8"}
-        command = ["nsenter", "-t", self._init(), "-a", "--", *words]
+        # A reboot stops all processes for a moment. If nsenter were the parent, it would stop too, and never continue.
+        command = ["nsenter", "-t", self._init(), "-a", "--no-fork", "--", "timeout", "1h", *words]
         done = subprocess.run(command, input=stdin, capture_output=True, env=environment, check=False)
         return done.returncode, done.stdout, done.stderr
 

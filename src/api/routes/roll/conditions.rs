@@ -4,6 +4,7 @@ use crate::api::types::Status;
 use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::State;
 use crate::engine::lifecycle::everywhere::trouble;
+use crate::engine::lifecycle::jobs::RunResult;
 use crate::engine::lifecycle::supervisor::Grounds;
 use crate::engine::membership::roll::Baseline;
 use crate::engine::model::state::Desired;
@@ -30,9 +31,10 @@ pub(super) fn new_finding(status: &Status, baseline: &Baseline, severity: Severi
     problems(status).filter(|finding| finding.severity >= severity).find(is_new).map(|finding| finding.cause.clone())
 }
 
-/// An operator's drain is judged by whether the cluster can spare the next node.
+/// An operator's drain is judged by whether the cluster can spare the next node. A job's warning lasts until its next run.
 fn problems(status: &Status) -> impl Iterator<Item = &Finding> {
-    let is_expected = |finding: &Finding| matches!(finding.kind, FindingKind::Roll | FindingKind::Drained);
+    let is_expected =
+        |finding: &Finding| matches!(finding.kind, FindingKind::Roll | FindingKind::Drained | FindingKind::Job);
     status.findings.iter().filter(move |finding| finding.severity >= Severity::Warning && !is_expected(finding))
 }
 
@@ -52,6 +54,14 @@ fn keys(Finding { kind, subject, .. }: &Finding) -> Vec<String> {
 pub(super) fn need_of(state: &State, status: &Status, node: &NodeName) -> Option<String> {
     let mut others = state.nodes.values().map(|other| &other.name).filter(|other| *other != node);
     others.find_map(|other| absence(status, other)).or_else(|| status.shutdown_risk(node))
+}
+
+/// A scheduled job that a drain of the node would interrupt.
+pub(super) fn running_job(status: &Status, node: &NodeName) -> Option<String> {
+    let owned = status.packages.iter().filter(|view| view.owner.as_ref() == Some(node));
+    let mut jobs = owned.flat_map(|view| &view.jobs);
+    let job = jobs.find(|job| job.last_run.as_ref().is_some_and(|run| run.result == RunResult::Running))?;
+    Some(format!("the job of {} is running", job.unit))
 }
 
 fn absence(status: &Status, node: &NodeName) -> Option<String> {
@@ -84,7 +94,8 @@ pub(super) fn unreadiness(state: &State, status: &Status, name: &NodeName) -> Op
             if let Some(why) = group.unready(node) {
                 return Some(format!("the copy of '{package}' on {name} is not ready: {why}"));
             }
-        } else if Grounds::everywhere(state, node, entry).is_some_and(|grounds| !grounds.yields())
+        }
+        if Grounds::everywhere(state, node, entry).is_some_and(|grounds| !grounds.yields())
             && let Some(why) = trouble(entry, node)
         {
             return Some(format!("'{package}' on {name}: {why}"));

@@ -3,7 +3,7 @@
 use super::super::body::By;
 use super::super::status::status_of;
 use super::super::switchover::Evacuation;
-use super::conditions::{need_of, new_finding, unreadiness};
+use super::conditions::{need_of, new_finding, running_job, unreadiness};
 use crate::api::backend::Backend;
 use crate::api::types::Status;
 use crate::engine::NodeId;
@@ -82,7 +82,10 @@ async fn obstacle_to_drain<D: Backend>(backend: &D, roll: &Roll, node: NodeId) -
         need_of(state, &status, name)
             .or_else(|| roll.nodes.iter().find_map(|member| unreadiness(state, &status, member)))
     });
-    if let Some(why) = obstacle.or_else(|| new_finding(&status, &roll.baseline, Severity::Warning)) {
+    if let Some(why) = obstacle
+        .or_else(|| new_finding(&status, &roll.baseline, Severity::Warning))
+        .or_else(|| running_job(&status, name))
+    {
         return Some(why);
     }
     // As for any drain, the standbys report whether they could start its packages.

@@ -84,7 +84,8 @@ pub(super) async fn output<D: Backend>(
     let name = node(&given)?;
     let _ = backend.catch_up().await;
     let run = backend.read(|state| state.node_named(&name).zip(state.roll.as_ref()?.runs.get(&name).copied()));
-    let (node, run) = run.ok_or_else(|| not_found(format!("the latest roll has run no command on {name}")))?;
+    let (node, run) =
+        run.ok_or_else(|| not_found(format!("no command of the latest roll, if there was one, has run on {name}")))?;
     let output = backend.roll_output(node, run).await;
     output.map(Json).map_err(|why| ApiError::conflict(format!("cannot read the output on {name}: {why}")))
 }

@@ -36,10 +36,13 @@ fn make(state: &State, status: &Status, seen: &Observations) -> Result<RollPlan,
             return Err(why);
         }
         if let Some(entry) = after_drain(state, seen, id).packages.values().find(|entry| entry.is_owned_by(id)) {
-            return Err(format!(
-                "package '{}' cannot leave {name}; see `pkgctl plan --drain {name}`, or halt it",
-                entry.name()
-            ));
+            let package = entry.name();
+            return Err(match state.maintenance.of(package) {
+                Some(_) => format!("package '{package}' cannot leave {name}, because it is in maintenance"),
+                None => {
+                    format!("package '{package}' cannot leave {name}; see `pkgctl plan --drain {name}`, or halt it")
+                }
+            });
         }
         let after = after_drain(&expected, seen, id);
         let moves = expected.packages.values().filter(|entry| entry.is_owned_by(id)).filter_map(|entry| {

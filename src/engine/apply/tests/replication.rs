@@ -226,6 +226,32 @@ fn a_target_needs_the_final_position_only_while_the_last_primary_can_resume() {
 }
 
 #[test]
+fn a_replica_is_dropped_before_its_shutdown_unless_the_primary_shuts_down_too() {
+    let (mut log, token) = Log::with_replica(Level::PROGRAM);
+    let is_dropped = |log: &Log| {
+        let binding = log.group().primary().map(|claim| claim.binding);
+        assert_eq!(binding.map(|binding| binding.token), Some(token));
+        let seen = Observation {
+            role: Role::Primary,
+            binding,
+            positions: Some(Positions::default()),
+            ..Observation::default()
+        };
+        let commands =
+            Monitor::default().decide(&log.state, (&p1(), log.nodes[0]), &seen, VoterTime(0), || unreachable!());
+        let is_dropped =
+            commands.iter().any(|it| matches!(it, Command::ChangeReplication { change: Change::Drop { .. }, .. }));
+        assert_eq!(log.group().awaits_drop(log.nodes[1]), is_dropped);
+        is_dropped
+    };
+    for (node, stops, expected) in [(1, false, false), (1, true, true), (0, true, false)] {
+        let session = log.state.session_of(log.nodes[node]).unwrap();
+        log.say(Command::ReportShutdown { session, ends: true, stops });
+        assert_eq!(is_dropped(&log), expected, "node {node}, stops: {stops}");
+    }
+}
+
+#[test]
 fn a_replica_is_dropped_for_its_own_stall_but_not_while_the_primary_hangs() {
     let mut log = Log::with_database();
     let token = log.promote_first();
