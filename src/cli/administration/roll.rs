@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Parser;
 use itertools::Itertools;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use crate::api::route::Route;
 use crate::api::types::Changed;
@@ -141,20 +141,22 @@ async fn follow(client: &Client, out: &Out, mut view: RollView) -> Result<(), Fa
 
 /// The roll itself restarts agents and moves the leadership, so a request that fails is repeated.
 async fn next_view(client: &Client, before: &RollView) -> Result<RollView, Failed> {
-    let deadline = Instant::now() + Duration::from_millis(before.wait_timeout_ms);
-    loop {
-        sleep(POLL_INTERVAL).await;
-        match client.quiet().get::<RollView>(Route::Roll).await {
-            Ok(view) if view.id == before.id => return Ok(view),
-            Ok(_) => {
-                return Err(Failed::outcome(
-                    "the roll has ended, and another has begun; see `pkgctl history`".to_owned(),
-                ));
+    let answer = async {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            if let Ok(view) = client.quiet().get::<RollView>(Route::Roll).await {
+                return view;
             }
-            Err(failed) if Instant::now() >= deadline => return Err(failed.and("the roll may still be in progress")),
-            Err(_) => {}
         }
+    };
+    let view = match timeout(Duration::from_millis(before.wait_timeout_ms), answer).await {
+        Ok(view) => view,
+        Err(_) => client.get(Route::Roll).await.map_err(|failed| failed.and("the roll may still be in progress"))?,
+    };
+    if view.id != before.id {
+        return Err(Failed::outcome("the roll has ended, and another has begun; see `pkgctl history`".to_owned()));
     }
+    Ok(view)
 }
 
 async fn abort(client: &Client, out: &Out) -> Result<(), Failed> {

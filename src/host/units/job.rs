@@ -42,7 +42,7 @@ impl Services {
         };
         // The timer or the job can change between two properties.
         let is_consistent = timer.timer.last_trigger_us().await.map_err(systemd_error)? == last_trigger;
-        Ok(Some(reading).filter(|_| is_consistent))
+        Ok(is_consistent.then_some(reading))
     }
 }
 
@@ -123,8 +123,8 @@ async fn last_run(job: &Loaded, name: &str) -> UnitResult<Option<Run>> {
 /// The unit's own setting. systemd has only the value of pkgctl's drop-in.
 pub(super) fn is_persistent(unit: &str) -> bool {
     let texts: Vec<String> = unit_files(unit).iter().flat_map(fs::read_to_string).collect();
-    let settings = texts.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
-    let last = settings.filter(|(key, _)| key.trim() == "Persistent").last();
+    let mut settings = texts.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once('='));
+    let last = settings.rfind(|(key, _)| key.trim() == "Persistent");
     last.is_some_and(|(_, value)| {
         ["1", "yes", "y", "true", "t", "on"].iter().any(|word| value.trim().eq_ignore_ascii_case(word))
     })
