@@ -327,7 +327,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
 fn example_path(template: &str) -> String {
     let name = match template.split('/').nth(2) {
         Some("packages") => "p1",
-        Some("fences" | "nodes") => "n2",
+        Some("fences" | "nodes" | "roll") => "n2",
         Some("cluster") => "alice",
         _ => "{name}",
     };
@@ -384,6 +384,10 @@ fn example(method: &str, template: &str) -> (&'static str, String) {
         ("POST", "/v1/packages/{name}/stop") => ("", text(r#"{"scope":"everywhere"}"#)),
         ("POST", "/v1/packages/{name}/move" | "/v1/raft/step-down") => ("", text(r#"{"to":"n2"}"#)),
         ("GET", "/v1/packages/{name}/log") => ("offset=1&tail=2&within_ms=0&node=n1", text("")),
+        ("POST", "/v1/packages/{name}/sync" | "/v1/packages/{name}/sync/plan") => {
+            ("", text(r#"{"from":"n1","paths":["/etc/a"]}"#))
+        }
+        ("POST", "/v1/roll" | "/v1/roll/plan") => ("", text(r#"{"command":["true"],"reboot":true,"timeout_ms":1000}"#)),
         ("PUT", "/v1/cluster/profile") => ("", text(r#"{"profile":"vm"}"#)),
         ("PUT", "/v1/cluster/two-node") => ("", text(r#"{"on":false}"#)),
         ("POST", "/v1/cluster/restore") => {
