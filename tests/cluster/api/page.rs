@@ -384,6 +384,20 @@ fn findings_take_one_line_each_and_only_related_incidents_are_grouped() {
 }
 
 #[lab]
+fn the_web_ui_shows_the_step_of_a_roll_and_why_it_has_stopped() {
+    let Some(bench) = Bench::founded(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
+    let address = served(&bench, "n3");
+    let Some(browser) = Browser::open(&bench, "n3", &address) else { return };
+    let go = bench.lab.scratch().join("go");
+    let script = format!("until [ -e {go:?} ]; do sleep 0.1; done; exit 3");
+    let roll = ["node", "roll", "--no-wait", "--", "sh", "-c", &script];
+    bench.until("the roll has begun", || bench.try_ctl("n1", &roll).0 == 0);
+    browser.shows("#findings", "a roll is running the command on n2 (1 of 3)");
+    std::fs::write(go, "").unwrap();
+    browser.shows("#findings", "the command has exited with 3");
+}
+
+#[lab]
 fn drain_and_maintenance_are_previewed_and_carried_out_in_a_browser() {
     let Some(bench) = Bench::founded(&["n1", "n2", "n3"]).map(Bench::join_all_and_run) else { return };
     let address = served(&bench, "n3");
