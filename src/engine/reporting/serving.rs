@@ -5,7 +5,8 @@ use crate::engine::State;
 use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport, is_in_transition, resources_on};
 use crate::engine::model::state::{Desired, Ownership, PackageEntry, ResourceState};
 use crate::engine::reporting::view::{PackageView, StateWord, access_problem, package_view};
-use crate::engine::scheduling::dependencies::bases;
+use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
+use crate::engine::scheduling::placement::{ExcludedNodes, place};
 use crate::package::On;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +98,17 @@ fn is_planned(state: &State, entry: &PackageEntry, word: StateWord) -> bool {
         let view = package_view(state, base.name());
         !has_failed(state, base) && view.is_some_and(|view| is_changing(state, base, view.state))
     };
-    is_changing(state, entry, word) || (entry.owner.is_none() && bases.iter().any(is_base_changing))
+    let waits_for_bases =
+        || bases.iter().any(is_base_changing) || (!bases.is_empty() && awaits_assignment(state, entry));
+    is_changing(state, entry, word) || (entry.owner.is_none() && waits_for_bases())
+}
+
+/// Whether the package's dependencies are back, and only the leader's next plan is missing.
+fn awaits_assignment(state: &State, entry: &PackageEntry) -> bool {
+    let is_blocked = state.standalone_wait().is_some()
+        || state.fence_wait(entry.name()).is_some()
+        || unmet_dependency(state, entry).is_some();
+    !is_blocked && !place(state, entry, &ExcludedNodes::default()).candidates.is_empty()
 }
 
 fn has_failed(state: &State, entry: &PackageEntry) -> bool {

@@ -66,6 +66,23 @@ fn a_running_package_serves_only_while_all_of_its_resources_are_up() {
 }
 
 #[test]
+fn a_dependent_is_in_transition_until_its_assignment_unless_no_node_can_take_it() {
+    let (mut log, _) = running_at(Level::PROGRAM);
+    let text = format!(
+        "name = 'app'\nnodes = ['{}']\nafter = ['p1']\n[[resource]]\nkind = 'program'\ncommand = ['/bin/true']",
+        node_name(1)
+    );
+    let definition = crate::package::parse("app", &text).unwrap();
+    let app = definition.name.clone();
+    log.say(Command::DefinePackage { definition, replaces: None });
+    log.say(Command::RunPackage { package: app.clone(), node: None });
+    let service = |log: &Log| Service::of(&log.state, &package_view(&log.state, &app).unwrap());
+    assert_matches!(service(&log), Service::InTransition { .. });
+    log.say(Command::DrainNode { node: node_name(1), until: None });
+    assert_matches!(service(&log), Service::NotServing { .. });
+}
+
+#[test]
 fn a_start_is_planned_unless_it_follows_a_failure() {
     let (mut log, token) = running_at(Level::SEVENTH);
     log.release(0, token, ReleaseOutcome::Failed { reason: CAUSE.into() });
