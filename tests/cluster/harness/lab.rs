@@ -154,19 +154,11 @@ fn a_cut_blocks_the_given_direction_until_it_is_healed() {
         all_fail(&to_two, since, 50);
         all_fail(&to_one, since, 50);
     };
-    whole(Moment::now());
-
-    lab.cut("n1", Direction::Both).unwrap();
-    silence(Moment::now());
-    assert!(half_open(&lab, "n1").is_empty() && half_open(&lab, "n2").is_empty(), "something crossed a full cut");
-    lab.heal("n1").unwrap();
-    whole(Moment::now());
-
     // A handshake that the cut interrupts stays half open for a long time, as if a packet had crossed the cut.
-    let cut_between_handshakes = |direction: Direction, deaf: &str| {
+    let cut_between_handshakes = |direction: Direction, deaf: &[&str]| {
         for _ in 0..20 {
             lab.cut("n1", direction).unwrap();
-            if half_open(&lab, deaf).is_empty() {
+            if deaf.iter().all(|node| half_open(&lab, node).is_empty()) {
                 return;
             }
             lab.heal("n1").unwrap();
@@ -174,9 +166,16 @@ fn a_cut_blocks_the_given_direction_until_it_is_healed() {
         }
         panic!("every cut fell into a handshake");
     };
+    whole(Moment::now());
+
+    cut_between_handshakes(Direction::Both, &["n1", "n2"]);
+    silence(Moment::now());
+    assert!(half_open(&lab, "n1").is_empty() && half_open(&lab, "n2").is_empty(), "something crossed a full cut");
+    lab.heal("n1").unwrap();
+    whole(Moment::now());
 
     // n1 can receive but not send.
-    cut_between_handshakes(Direction::Out, "n2");
+    cut_between_handshakes(Direction::Out, &["n2"]);
     silence(Moment::now());
     arrives("n1", two).expect("n1 should still hear n2");
     assert!(half_open(&lab, "n2").is_empty(), "n2 heard n1");
@@ -184,7 +183,7 @@ fn a_cut_blocks_the_given_direction_until_it_is_healed() {
     whole(Moment::now());
 
     // n1 can send but not receive.
-    cut_between_handshakes(Direction::In, "n1");
+    cut_between_handshakes(Direction::In, &["n1"]);
     silence(Moment::now());
     arrives("n2", one).expect("n2 should still hear n1");
     assert!(half_open(&lab, "n1").is_empty(), "n1 heard n2");
