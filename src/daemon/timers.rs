@@ -56,7 +56,10 @@ pub(super) async fn follow(agent: Agent<HostPlatform>) {
 
 fn owned_timers(state: &State, me: NodeId) -> Vec<Timer> {
     let mut all = Vec::new();
-    for (package, entry) in state.packages.iter().filter(|_| state.supports(Feature::JobRecords)) {
+    if !state.supports(Feature::JobRecords) {
+        return all;
+    }
+    for (package, entry) in &state.packages {
         // The stop reports a run that it interrupts, which would otherwise look like a failure or a success.
         let is_stopping = entry.report.as_ref().is_some_and(|report| report.phase == Phase::Stopping);
         let Some(owner) = entry.owner.as_ref().filter(|owner| owner.node == me && !is_stopping) else { continue };

@@ -78,7 +78,8 @@ fn may_advance(state: &State, roll: &Roll) -> bool {
 
 /// A node that has been removed is skipped.
 fn advance(step: &mut Step, mut roll: Roll) -> Roll {
-    if let Some(next) = roll.next_step().filter(|_| step.state.node_named(roll.node()).is_some()) {
+    let is_member = step.state.node_named(roll.node()).is_some();
+    if is_member && let Some(next) = roll.next_step() {
         return enter(step, roll, next);
     }
     roll.owns_drain = false;

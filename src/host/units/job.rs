@@ -23,7 +23,7 @@ impl Services {
         let is_active = timer.is_active().await?;
         let last_trigger = timer.timer.last_trigger_us().await.map_err(systemd_error)?;
         let calendar = timer.timer.timers_calendar().await.map_err(systemd_error)?;
-        let due = calendar.into_iter().filter_map(|(_, _, next)| wall(next)).min().filter(|_| is_active);
+        let due = if is_active { calendar.into_iter().filter_map(|(_, _, next)| wall(next)).min() } else { None };
         let loaded = bus.unit(&job).await?;
         let run = match unstarted_run(&loaded, last_trigger).await? {
             Some(run) => Some(run),

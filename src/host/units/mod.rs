@@ -129,9 +129,9 @@ impl Services {
         let name = unit.to_owned();
         let is_persistent = blocking(move || job::is_persistent(&name)).await == Ok(true);
         let mut catch_ups = self.catch_ups.lock().unwrap_or_else(PoisonError::into_inner);
-        match from.filter(|_| is_persistent) {
-            Some(from) => catch_ups.insert(unit.to_owned(), from),
-            None => catch_ups.remove(unit),
+        match from {
+            Some(from) if is_persistent => catch_ups.insert(unit.to_owned(), from),
+            Some(_) | None => catch_ups.remove(unit),
         };
         is_persistent
     }
