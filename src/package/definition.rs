@@ -208,7 +208,7 @@ impl Package {
         let mut resources: Vec<Resource> = self.on(on).map(|resource| resource.seen_from(on)).collect();
         resources.extend(self.on(on).filter_map(Resource::route_holder));
         // A slow API must delay nothing else.
-        resources.sort_by_key(|resource| (resource.uses_provider(), resource.is_advertisement()));
+        resources.sort_by_key(|it| (it.uses_provider(), it.is_advertisement(), !it.is_promoted_first()));
         let name = self.name.clone();
         let description = self.description.clone();
         let nodes = self.nodes.clone();

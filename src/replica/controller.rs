@@ -21,6 +21,7 @@ use self::roles::Controller;
 use super::commands::Commands;
 use super::drbd::Drbd;
 use super::driver::{Driver, log};
+use super::mariadb::Mariadb;
 use super::postgresql::Postgresql;
 use super::redis::Redis;
 use super::server::Shared;
@@ -52,6 +53,9 @@ fn start(socket: &Path, settings: &str) -> Result<()> {
     match serde_json::from_str(settings)? {
         Settings::Postgresql { database, credentials } => {
             serve(Postgresql::new(database, &credentials, shared.clone())?, listener, &shared)
+        }
+        Settings::Mariadb { database, credentials } => {
+            serve(Mariadb::new(database, &credentials, shared.clone())?, listener, &shared)
         }
         Settings::Drbd(resource) => serve(Drbd::new(resource, shared.clone()), listener, &shared),
         Settings::Redis(settings) => serve(Redis::new(settings, shared.clone()), listener, &shared),

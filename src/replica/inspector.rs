@@ -1,4 +1,4 @@
-//! `pkgctl replica-inspector`: prints the obstacles to running a package's PostgreSQL or Redis on this node, or the answer to a
+//! `pkgctl replica-inspector`: prints the obstacles to running a package's database on this node, or the answer to a
 //! question about its copy, as JSON. It changes no data.
 
 use std::ffi::OsString;
@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{postgresql, redis};
+use super::{mariadb, postgresql, redis};
 use crate::package::kind::Replicated;
 use crate::package::{NodeProblem, Package};
 use crate::resource::replica::{CopyQuestion, DEFINITION_VARIABLE, QUESTION_VARIABLE};
@@ -35,6 +35,7 @@ fn findings(package: &Package) -> Option<Vec<NodeProblem>> {
     match service {
         Replicated::Postgresql(database) => Some(postgresql::findings(&resource.name, database, package.nodes.len())),
         Replicated::Redis(server) => Some(redis::findings(&resource.name, server, package)),
+        Replicated::Mariadb(database) => Some(mariadb::findings(&resource.name, database)),
         Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => None,
     }
 }
@@ -45,7 +46,8 @@ fn answer(question: CopyQuestion, package: &Package) -> Option<Value> {
         (Replicated::Redis(server), CopyQuestion::Lineage) => json!(redis::lineage(server, package)),
         (Replicated::Redis(server), CopyQuestion::Save) => json!(redis::save(server, package)),
         (Replicated::Redis(server), CopyQuestion::RunningServer) => json!(redis::running_server(server)),
-        (Replicated::Postgresql(_), CopyQuestion::Save | CopyQuestion::RunningServer)
+        (Replicated::Mariadb(database), CopyQuestion::Lineage) => json!(mariadb::lineage(database)),
+        (Replicated::Postgresql(_) | Replicated::Mariadb(_), CopyQuestion::Save | CopyQuestion::RunningServer)
         | (Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_), _) => Value::Null,
     })
 }

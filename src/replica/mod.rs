@@ -2,7 +2,8 @@
 //!
 //! - `controller`: runs one copy, and moves it between the roles. `server`: its socket.
 //! - `driver`: the operations that the controller needs from a service.
-//! - `postgresql`, `redis`, `drbd` and `commands`: the drivers. The last one runs scripts and OCF agents.
+//! - `postgresql`, `mariadb`, `redis`, `drbd` and `commands`: the drivers. The last one runs scripts and OCF agents.
+//! - `disk`, `opening`, `tool` and `user`: code that several drivers use.
 //! - `inspector`: checks a node's installation for `pkgctl check`.
 //! - `anchor`: the leased process on the owner.
 //!
@@ -19,13 +20,17 @@
 mod anchor;
 mod commands;
 mod controller;
+mod disk;
 mod drbd;
 mod driver;
 mod inspector;
+mod mariadb;
+mod opening;
 mod postgresql;
 mod redis;
 mod server;
 mod tool;
+mod user;
 
 pub(crate) use self::{
     anchor::run as anchor_main, controller::run as controller_main, inspector::run as inspector_main,

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::{Credentials, Host, OperationError, ProgramSpec, StopOutcome, Target, program, secrets, verbs};
 use crate::engine::Token;
 use crate::engine::replication::{Guidance, Observation, Orders};
-use crate::package::kind::{DrbdResource, PostgresqlResource, RedisResource, Replicated, ReplicationMode, Verb};
+use crate::package::kind::{
+    DrbdResource, MariadbResource, PostgresqlResource, RedisResource, Replicated, ReplicationMode, Verb,
+};
 use crate::package::{Check, Millis};
 
 /// The hidden subcommands.
@@ -103,6 +105,12 @@ pub enum Settings {
     },
     /// A Redis or Valkey server.
     Redis(RedisSettings),
+    /// A MariaDB database.
+    Mariadb {
+        database: MariadbResource,
+        /// The credentials of the database's user.
+        credentials: Credentials,
+    },
 }
 
 /// What the controller of a Redis copy is started with. The passwords stay in the server's configuration file.
@@ -133,6 +141,11 @@ pub(crate) async fn controller<H: Host>(
             let mut database = database.clone();
             database.configuration = Box::default();
             (Settings::Postgresql { database, credentials }, program::as_root(host, target, Vec::new()))
+        }
+        Replicated::Mariadb(database) => {
+            host.resolve_user(&database.user, Millis(timeout.0 / 4 * 3)).await?;
+            let credentials = host.credentials(&database.user)?;
+            (Settings::Mariadb { database: database.clone(), credentials }, program::as_root(host, target, Vec::new()))
         }
         Replicated::Drbd(drbd) => (Settings::Drbd(drbd.clone()), program::as_root(host, target, Vec::new())),
         Replicated::Redis(redis) => {

@@ -19,6 +19,7 @@ mod failover;
 mod harness;
 mod lab_exclusive;
 mod lifecycle;
+mod mariadb;
 mod membership;
 #[path = "../support/namespaces.rs"]
 mod namespaces;

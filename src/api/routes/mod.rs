@@ -12,6 +12,7 @@ mod definition;
 mod description;
 mod diagnostics;
 mod fence;
+mod hand_over;
 mod hosts;
 mod incidents;
 mod kv;

@@ -17,7 +17,7 @@ use crate::engine::{Command, NodeId, Rejected, Reply};
 use crate::net::random;
 use crate::package::examination::Meaning;
 use crate::package::kind::Capabilities;
-use crate::package::kind::{DIRECTORY_KEY, LISTEN_KEY, RESTORE_KEY, TARGET_KEY, VERSION_KEY};
+use crate::package::kind::{DIRECTORY_KEY, LISTEN_KEY, OPTIONS_KEY, RESTORE_KEY, TARGET_KEY, VERSION_KEY};
 use crate::package::{NodeName, NodeProblem, Package, PackageName};
 
 /// Each attempt takes up to 10 s, and continues the inspection that the previous one has started.
@@ -74,7 +74,7 @@ pub(super) async fn rebuild<D: Backend>(
 ) -> Result<Json<Changed>, ApiError> {
     backend.linearize().await?;
     check_node(&backend, &name(&given)?, &node, |finding| {
-        [DIRECTORY_KEY, LISTEN_KEY, VERSION_KEY].contains(&finding.key.as_str())
+        [DIRECTORY_KEY, LISTEN_KEY, OPTIONS_KEY, VERSION_KEY].contains(&finding.key.as_str())
     })
     .await?;
     submit(&backend, &given, &node, by, |node| Change::Rebuild { node, replace: true }).await

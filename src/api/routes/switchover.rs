@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::body::{Body, By, PathName, QueryParams, name};
 use super::cluster::Leaving;
-use super::outdated_units;
 use super::packages::{change, choose, choose_or_displace};
 use super::plan::observations;
 use super::preflight::{Affected, Survey, affected, await_arrivals};
+use super::{hand_over, outdated_units};
 use crate::api::backend::Backend;
 use crate::api::failure::ApiError;
 use crate::api::types::{Changed, MoveRequest, Moving};
@@ -86,6 +86,9 @@ pub(super) async fn switch<D: Backend>(
     let to = request.to.as_ref();
     backend.linearize().await?;
     await_arrivals(&backend).await;
+    if let Some(to) = to {
+        hand_over::prepare(&backend, &package, to, &by).await?;
+    }
     let mut affected = backend.read(|state| affected(state, |entry| entry.definition.name == package));
     let is_asked = |other: &PackageName, node: &NodeName| *other != package || to.is_none_or(|to| to == node);
     let outdated = outdated_units::warnings(&backend, &affected).await;

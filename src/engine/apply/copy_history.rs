@@ -24,6 +24,7 @@ pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, ch
             history.is_durable = is_durable;
             history.promoted_with = promoted_with;
             history.conflicts.clear();
+            history.successor = None;
         }
         // A controller of an earlier release reports no timeline.
         Change::Join { .. } => history.is_timeline_abandoned = false,
@@ -35,8 +36,9 @@ pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, ch
         Change::Admit { node } => drop(history.adopted.remove(node)),
         // The failure of a start on the moved copy no longer excuses a replica that lacks WAL (R15).
         Change::Adopt { .. } => history.final_position = history.graceful_stop.as_ref().map(|stop| stop.position),
-        Change::Drop { .. }
-        | Change::Progress { .. }
+        Change::HandOver { node } => history.successor = Some(*node),
+        Change::Drop { node, .. } => drop(history.successor.take_if(|successor| successor == node)),
+        Change::Progress { .. }
         | Change::Report { .. }
         | Change::Describe { .. }
         | Change::Demoted { .. }

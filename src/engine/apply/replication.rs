@@ -27,6 +27,7 @@ pub(super) fn change(
     if let Change::Seed { node, .. }
     | Change::Join { node, .. }
     | Change::Rebuild { node, .. }
+    | Change::HandOver { node }
     | Change::Describe { node, .. }
     | Change::Report { node, .. } = change
         && !group.listed().any(|listed| listed == *node)
@@ -127,6 +128,7 @@ impl Draft<'_> {
             Change::Describe { .. } | Change::Demoted { .. } | Change::ForcedStop { .. } => Ok(None),
             Change::Admit { node } => self.admit(*node),
             Change::Drop { node, is_unfit, why } => self.drop_copy(*node, *is_unfit, why),
+            Change::HandOver { node } => self.hand_over(*node),
             Change::Rebuild { node, replace } => self.rebuild(*node, *replace),
             Change::Adopt { node, copy } => self.adopt(*node, *copy),
             Change::AdoptStandby { node } => self.adopt_standby(*node),
@@ -252,6 +254,9 @@ impl Draft<'_> {
                 self.name(node)
             ));
         }
+        if let Some(other) = self.group.acknowledger() {
+            return Err(format!("only one replica can be in sync, and the copy on {} has joined", self.name(other)));
+        }
         self.stored.copies.insert(node, Replica { state: SyncState::Joining, id: Some(id), ..Replica::default() });
         Ok(Some((
             EventKind::Following,
@@ -284,6 +289,15 @@ impl Draft<'_> {
         self.check_expendable(node)?;
         self.stored.copies.insert(node, self.group.stale_copy(node));
         Ok(Some((EventKind::Stale, node, format!("the copy on {} is stale: {why}", self.name(node)))))
+    }
+
+    /// R25. The successor then joins like any other copy.
+    fn hand_over(&mut self, successor: NodeId) -> Outcome {
+        let name = self.name(successor);
+        let Some(current) = self.group.acknowledger().filter(|current| *current != successor) else {
+            return Err(format!("no other replica has to make room for the copy on {name}"));
+        };
+        self.drop_copy(current, false, &format!("the copy on {name} takes its place as the synchronous replica"))
     }
 
     /// R10.
@@ -332,7 +346,8 @@ impl Draft<'_> {
         let copy = self.group.copy(node);
         if !self.group.capabilities.can_rebuild {
             return Err(
-                "only PostgreSQL and DRBD copies can be rebuilt; other services resynchronize themselves".to_owned()
+                "only PostgreSQL, MariaDB and DRBD copies can be rebuilt; other services resynchronize themselves"
+                    .to_owned(),
             );
         }
         // A conflict keeps the last primary from starting (R16).

@@ -286,6 +286,7 @@ impl Command {
             | Command::WarnOfMaintenance { .. }
             | Command::RecordSync { .. }
             | Command::ChangeRoll(_)
+            | Command::ChangeReplication { change: Change::HandOver { .. }, .. }
             | Command::ReportTimer { .. } => Level::EIGHTH,
             Command::SetTwoNode { choices, .. } if !choices.is_default() => Level::EIGHTH,
             Command::EndStopWait { .. } | Command::ReportQuorumLoss { .. } | Command::ReportChecks { .. } => {

@@ -1,4 +1,4 @@
-//! The details that a PostgreSQL or Redis controller reports: its configuration, slots and findings. Stored from level 4 on.
+//! The details that a PostgreSQL, MariaDB or Redis controller reports: its configuration, slots and findings. Stored from level 4 on.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CopyId, Group, RedisGuidance, Role, StopPlan, WalEnd, slot_name};
+use super::{CopyId, Group, OtherCopy, RedisGuidance, Role, StopPlan, WalEnd, slot_name};
 use crate::engine::{NodeId, Token};
 use crate::package::Millis;
 use crate::package::kind::PostgresqlResource;
@@ -46,6 +46,9 @@ pub struct Guidance {
     pub(crate) is_in_maintenance: bool,
     #[serde(default)]
     pub(crate) redis: Option<RedisGuidance>,
+    /// Set if a primary has to ask its replicas for their positions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) other_copies: Vec<OtherCopy>,
 }
 
 impl Group<'_> {
@@ -72,6 +75,7 @@ impl Group<'_> {
             stop_timeout: self.entry.definition.replicated()?.0.stop_timeout,
             is_in_maintenance: self.is_in_maintenance(),
             redis: self.redis_guidance(me),
+            other_copies: self.copies_to_ask(me),
         })
     }
 

@@ -56,6 +56,9 @@ pub struct CopyHistory {
     /// From level 8 on: the data that it had when it was promoted, if that is known (R24).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) promoted_with: Option<StreamEnd>,
+    /// From level 8 on: the replica that the last `HandOver` has chosen, until the next claim or its drop (R25).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) successor: Option<NodeId>,
 }
 
 /// The state of a database when its primary stopped gracefully (R18).
@@ -77,6 +80,7 @@ static NO_HISTORY: CopyHistory = CopyHistory {
     client_port: None,
     is_durable: false,
     promoted_with: None,
+    successor: None,
 };
 
 /// How long a stopping copy waits for others. After a failure, it waits only briefly.

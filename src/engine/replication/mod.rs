@@ -1,16 +1,17 @@
 //! Replicated resources: which copies are in sync, and which one is the primary. From level 3 on.
 //!
 //! The invariant (I7) is that a promoted copy has every acknowledged write. docs/internals/replication.md states the rules
-//! R1 to R24 that the comments refer to. It may use `model`, `scheduling` and `lifecycle`.
+//! R1 to R27 that the comments refer to. It may use `model`, `scheduling` and `lifecycle`.
 //!
 //! - This file: the stored state, and which copies may be promoted. `engine::apply::replication` changes it.
 //! - `orders`: what an agent asks of its copy. `observation`: what the copy reports.
 //! - `monitor`: the entries that follow from an observation. `view`: the status of each copy.
 //! - `guidance`: further input for a controller. `details`: its further reports. `warnings`: the risks that follow from them.
 //! - `history`: the facts that outlast a primary. `clients`: whether clients could reach a copy.
-//! - `lineage`: what a first seed compares.
+//! - `lineage`: what a first seed compares. `acknowledger`: the choice of the replica, where only one can be in sync.
 //! - `postgresql` and `redis`: the rules of one driver. The other files ask only for its capabilities.
 
+mod acknowledger;
 mod clients;
 mod details;
 mod guidance;
@@ -29,6 +30,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::acknowledger::OtherCopy;
 pub(crate) use self::clients::client_addresses;
 pub use self::details::Details;
 pub(crate) use self::details::{SLOT_PREFIX, Shortfall, WalEnd, slot_name};
@@ -191,6 +193,8 @@ pub enum Change {
     AdoptStandby { node: NodeId },
     /// An asynchronous copy was killed, or has failed to save its data, during a stop. It neither names nor raises the revision.
     ForcedStop { node: NodeId, why: String },
+    /// Drops the only replica that acknowledges, so that `node` can join (R25).
+    HandOver { node: NodeId },
 }
 
 /// A package's replication, with the facts that its rules depend on.
@@ -311,6 +315,7 @@ impl<'s> Group<'s> {
             }
             _ if self.has_outside_writes(node) => "has commits that were made outside pkgctl",
             _ if let Some(why) = self.conflict() => return Some(format!("must not start, because {why}")),
+            _ if self.is_spare(node) => "is an asynchronous replica",
             (SyncState::Stale, _) => "has no current copy of the data",
             (SyncState::Joining, ReplicationMode::Sync) => "has a copy that is not in sync yet",
             (_, ReplicationMode::Sync) if self.is_replaced(node, content) => "has lost its in-sync copy of the data",

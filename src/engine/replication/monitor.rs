@@ -25,6 +25,8 @@ const ACTIVITY_EVERY: Duration = Duration::from_secs(1);
 const ISOLATION_KNOWN_WITHIN: Duration = Duration::from_secs(4);
 /// Each join of a flapping copy stalls commits, so the pause before it doubles.
 const JOIN_BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// Only the primary is in sync during a handover, so automatic ones are rare.
+const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
 /// The timers of one agent for one copy.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +35,7 @@ pub struct Monitor {
     acknowledgements: Acknowledgements,
     progress_reported: Option<VoterTime>,
     activity_reported: Option<VoterTime>,
+    handed_over: Option<VoterTime>,
     /// When this copy was last a member, under which claim, and the pause before it joins again.
     membership: Option<(VoterTime, Claim)>,
     join_pause: Duration,
@@ -162,6 +165,12 @@ impl Monitor {
             self.progress_reported = None;
             return Some(Change::Admit { node });
         }
+        if let Some(node) = group.better_acknowledger()
+            && self.handed_over.is_none_or(|at| now.since(at) >= HAND_OVER_EVERY)
+        {
+            self.handed_over = Some(now);
+            return Some(Change::HandOver { node });
+        }
         self.report_progress(group, &others, positions, now)
     }
 
@@ -221,12 +230,12 @@ impl Monitor {
         }
         // Replayed positions are ends of records. A flushed one can be within a record that is never completed.
         let floor = match group.capabilities.mode {
-            ReplicationMode::Sync => {
+            ReplicationMode::Sync if group.capabilities.has_common_positions => {
                 replayed.values().copied().min().unwrap_or(positions.recoverable).min(positions.current)
             }
-            ReplicationMode::Async => 0,
+            ReplicationMode::Sync | ReplicationMode::Async => 0,
         };
-        let asynchronous = group.listed().filter(|node| group.is_follower(*node));
+        let asynchronous = group.listed().filter(|node| group.is_follower(*node) || group.is_spare(*node));
         let asynchronous =
             asynchronous.filter_map(|node| Some((node, positions.followers.get(&group.content(node).id()?)?.replayed)));
         let lags: BTreeMap<_, _> = replayed
@@ -277,7 +286,11 @@ impl Monitor {
             return is_allowed.then_some(Change::Rebuild { node: me, replace: false });
         }
         let is_pausing = self.membership.is_some_and(|(at, claim)| claim == primary && now.since(at) < self.join_pause);
-        let may_join = !is_pausing && !group.is_follower(me) && !group.is_going_down(me);
+        let is_successor = group.history().successor == Some(me);
+        let may_join = (is_successor || !is_pausing)
+            && !group.is_follower(me)
+            && !group.is_going_down(me)
+            && group.has_vacancy_for(me);
         let following = seen.following.filter(|claim| *claim == primary.index && may_join)?;
         Some(Change::Join { node: me, copy: seen.content.id()?, following, rebuilt: seen.rebuilt })
     }

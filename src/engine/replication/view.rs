@@ -25,7 +25,7 @@ pub(crate) struct ReplicaView {
     pub activity: Option<String>,
     /// Why it makes no progress, with the remedy.
     pub problem: Option<String>,
-    /// It is listed in `followers`.
+    /// It is meant to replicate asynchronously: it is listed in `followers`, or another MariaDB replica is in sync.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follower: bool,
     /// Its replay or its disk makes no progress.
@@ -175,6 +175,7 @@ impl Group<'_> {
             (SyncState::Stale, _) if self.is_follower(id) && report.is_some_and(|it| it.is_following) => {
                 ReplicaStatus::Following
             }
+            _ if self.is_spare(id) => ReplicaStatus::Following,
             (SyncState::Stale, _) => ReplicaStatus::Stale,
             (SyncState::Joining, ReplicationMode::Sync) => ReplicaStatus::Joining,
             (SyncState::InSync, ReplicationMode::Sync) => ReplicaStatus::InSync,
@@ -208,7 +209,7 @@ impl Group<'_> {
         }
         Some(ReplicaView {
             stuck,
-            follower: self.is_follower(id),
+            follower: self.is_follower(id) || self.is_spare(id),
             pending_reload: role != Role::Stopped
                 && self.service.configuration_checksum().is_some_and(|wanted| wanted != loaded),
             pending_restart: details.map_or_default(|details| details.pending_restart.clone()),

@@ -26,6 +26,7 @@ pub(super) const KINDS: &[(&str, &str)] = &[
     ("postgresql", "postgres pgsql pgsqlms"),
     ("drbd", "drbd"),
     ("redis", "valkey"),
+    ("mariadb", "mysql"),
     ("health_port", "azure-lb"),
 ];
 

@@ -21,6 +21,12 @@ pub(crate) struct Capabilities<'s> {
     pub is_persistent: bool,
     /// The copies are asynchronous, and the positions that they report decide which is promoted (R19).
     pub promotes_by_position: bool,
+    /// The primary waits for any one acknowledgement, so only one replica is in sync (R25).
+    pub has_one_acknowledger: bool,
+    /// A position means the same on every copy, so the floor outlasts a primary.
+    pub has_common_positions: bool,
+    /// A replica accepts the writes of some clients, so the promotion precedes the start of the package's addresses.
+    pub is_promoted_first: bool,
     /// After a halt, the last primary starts first.
     pub resumes_after_halt: bool,
     /// The controller needs `Guidance` besides its orders.

@@ -60,6 +60,7 @@ pub mod ip;
 mod ip_options;
 mod label;
 pub mod lun;
+mod mariadb;
 mod network_mount;
 pub mod ocf;
 mod options;
@@ -90,6 +91,8 @@ pub(crate) use self::hooks::{Hook, NodeRole};
 pub use self::ip::IpResource;
 pub use self::ip_options::{Announce, IpOptions};
 pub use self::lun::LunResource;
+pub use self::mariadb::MariadbResource;
+pub(crate) use self::mariadb::OPTIONS_KEY;
 pub use self::network_mount::NetworkMountResource;
 pub use self::ocf::OcfResource;
 pub use self::options::Options;
@@ -190,6 +193,8 @@ kinds! {
     NetworkMount(NetworkMountResource) in network_mount;
     /// A Redis or Valkey server, promoted on the owner.
     Redis(RedisResource) in redis;
+    /// A MariaDB database, promoted on the owner.
+    Mariadb(MariadbResource) in mariadb;
 }
 
 impl Kind {

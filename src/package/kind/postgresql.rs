@@ -187,6 +187,9 @@ impl PostgresqlResource {
             can_rebuild: true,
             is_persistent: true,
             promotes_by_position: false,
+            has_one_acknowledger: false,
+            has_common_positions: true,
+            is_promoted_first: false,
             resumes_after_halt: true,
             takes_guidance: true,
             reports_details: true,
@@ -240,7 +243,8 @@ impl Spec for PostgresqlResource {
 
 /// Parses a postgresql resource. Problems go to `report`.
 pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<PostgresqlResource> {
-    let [data, bin, config] = ["data", "bin", "config"].map(|key| directory(keys, key, report));
+    let [data, bin, config] =
+        ["data", "bin", "config"].map(|key| directory(keys, key, &format!("/srv/postgresql/{key}"), report));
     if keys.get("cluster").is_some() {
         for (key, value) in ["data", "bin", "config"].into_iter().filter_map(|key| Some((key, keys.get(key)?))) {
             report.add(value.span(), format!("'{key}' follows from 'cluster', so it cannot be set too"), "remove it");
@@ -292,8 +296,8 @@ fn cluster(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<String> {
     None
 }
 
-fn directory(keys: &Keys<'_>, key: &str, report: &mut Diagnostics) -> Option<String> {
-    let given = keys.text(key, &format!("{key} = \"/srv/postgresql/{key}\""), report)?;
+pub(super) fn directory(keys: &Keys<'_>, key: &str, example: &str, report: &mut Diagnostics) -> Option<String> {
+    let given = keys.text(key, &format!("{key} = \"{example}\""), report)?;
     let path = given.get_ref().trim().trim_end_matches('/');
     if !path.starts_with('/') || path.contains(char::is_control) || path.split('/').any(|part| part == "..") {
         let what = format!("'{key}' must be the absolute path of a directory");

@@ -118,6 +118,9 @@ impl RedisResource {
             can_rebuild: false,
             is_persistent: self.persistent,
             promotes_by_position: true,
+            has_one_acknowledger: false,
+            has_common_positions: true,
+            is_promoted_first: false,
             resumes_after_halt: true,
             takes_guidance: true,
             reports_details: true,
@@ -181,7 +184,7 @@ pub(super) fn read(keys: &Keys<'_>, report: &mut Diagnostics) -> Option<RedisRes
     Some(RedisResource { config: config?, server, user: user.to_owned(), persistent, restarts, restart_window, cache })
 }
 
-fn file(keys: &Keys<'_>, key: &str, example: &str, report: &mut Diagnostics) -> Option<String> {
+pub(super) fn file(keys: &Keys<'_>, key: &str, example: &str, report: &mut Diagnostics) -> Option<String> {
     let given = keys.text(key, example, report)?;
     let path = given.get_ref().trim();
     if !path.starts_with('/') || path.ends_with('/') || path.contains(char::is_control) {

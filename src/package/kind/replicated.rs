@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Capabilities;
-use super::{DrbdResource, Field, PostgresqlResource, RedisResource, Schema, Verbs, ocf};
+use super::{DrbdResource, Field, MariadbResource, PostgresqlResource, RedisResource, Schema, Verbs, ocf};
 use crate::package::Resource;
 use crate::package::file::{Diagnostics, Keys};
 use crate::package::problem::quoted;
@@ -60,6 +60,8 @@ pub enum Replicated<'s> {
     Agent(&'s dyn Verbs),
     /// A Redis or Valkey server that pkgctl manages itself.
     Redis(&'s RedisResource),
+    /// A MariaDB database that pkgctl manages itself.
+    Mariadb(&'s MariadbResource),
 }
 
 /// Every match here names each driver, so that a new one does not compile until it has answered.
@@ -68,6 +70,7 @@ impl<'s> Replicated<'s> {
         match self {
             Self::Postgresql(database) => database.capabilities(),
             Self::Redis(redis) => redis.capabilities(),
+            Self::Mariadb(database) => database.capabilities(),
             Self::Drbd(drbd) => drbd.capabilities(),
             Self::Script(commands, mode) => capabilities_of_commands(commands, mode),
             Self::Agent(commands) => capabilities_of_commands(commands, ReplicationMode::Async),
@@ -78,7 +81,7 @@ impl<'s> Replicated<'s> {
     pub(crate) fn configuration_checksum(self) -> Option<u32> {
         match self {
             Self::Postgresql(database) => Some(database.configuration.checksum()),
-            Self::Redis(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
+            Self::Redis(_) | Self::Mariadb(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
         }
     }
 
@@ -87,7 +90,7 @@ impl<'s> Replicated<'s> {
         match self {
             Self::Postgresql(database) => database.needs_inspection(old),
             Self::Redis(redis) => redis.needs_inspection(old),
-            Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => false,
+            Self::Mariadb(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => false,
         }
     }
 
@@ -95,6 +98,7 @@ impl<'s> Replicated<'s> {
     pub(crate) fn unit_to_stop(self) -> Option<String> {
         match self {
             Self::Postgresql(database) => database.unit(),
+            Self::Mariadb(database) => database.unit(),
             Self::Redis(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
         }
     }
@@ -103,6 +107,7 @@ impl<'s> Replicated<'s> {
     pub(crate) fn units_to_mask(self) -> Option<Vec<String>> {
         match self {
             Self::Redis(redis) => Some(redis.units()),
+            Self::Mariadb(database) => Some(vec![database.unit()?]),
             Self::Postgresql(_) | Self::Drbd(_) | Self::Script(..) | Self::Agent(_) => None,
         }
     }
@@ -119,6 +124,9 @@ fn capabilities_of_commands(commands: &dyn Verbs, mode: ReplicationMode) -> Capa
         // The option `persistent` can declare otherwise.
         is_persistent: false,
         promotes_by_position: false,
+        has_one_acknowledger: false,
+        has_common_positions: true,
+        is_promoted_first: false,
         resumes_after_halt: false,
         takes_guidance: mode == ReplicationMode::Async,
         reports_details: false,
@@ -132,6 +140,11 @@ fn capabilities_of_commands(commands: &dyn Verbs, mode: ReplicationMode) -> Capa
 }
 
 impl Resource {
+    /// Whether it must start before the package's other resources.
+    pub(crate) fn is_promoted_first(&self) -> bool {
+        self.hold().replicated().is_some_and(|service| service.capabilities().is_promoted_first)
+    }
+
     /// Whether it is replicated, and its copies keep their data across a restart.
     pub(crate) fn is_persistent(&self) -> bool {
         // The parser refuses `unfenced` here. A stored definition that has it was never counted as persistent.

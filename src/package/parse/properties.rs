@@ -162,7 +162,9 @@ fn package() -> impl Strategy<Value = Package> {
             Kind::HealthPort(_) => paths.insert("health port".to_owned()),
             Kind::Program(_) | Kind::Script(_) | Kind::Ocf(_) | Kind::CloudIp(_) | Kind::Container(_) => true,
             Kind::BindMount(_) | Kind::NetworkMount(_) => false,
-            Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Redis(_) => paths.insert("replicated".to_owned()),
+            Kind::Postgresql(_) | Kind::Drbd(_) | Kind::Redis(_) | Kind::Mariadb(_) => {
+                paths.insert("replicated".to_owned())
+            }
             Kind::Systemd(service) => paths.insert(service.unit.clone()),
             Kind::VolumeGroup(group) => paths.insert(group.group.clone()),
             Kind::Lun(lun) => paths.insert(lun.device.clone()),

@@ -261,7 +261,7 @@ impl Directory {
 }
 
 /// In nanoseconds, if the filesystem records it.
-pub(super) fn birth_time(metadata: &fs::Metadata) -> Option<u128> {
+pub(in crate::replica) fn birth_time(metadata: &fs::Metadata) -> Option<u128> {
     Some(metadata.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos())
 }
 

@@ -5,7 +5,7 @@
 //! - Data from elsewhere: `adoption` accepts a standby or a backup, and `relocation` verifies a moved copy.
 //! - Configuration: `config`, `settings` and `access` write it; `trial`, `inspector`, `logins`, `survey` and
 //!   `fingerprints` check it. `exposure` compares the `host_rules` with the node's networks before a takeover.
-//! - The server: `process`, `handover`, `shutdown`, `sql`, `disk` and `readiness`.
+//! - The server: `process`, `handover`, `shutdown`, `sql` and `readiness`.
 //! - Roles: `standby`, `upstream`, `divergence`, `rebuild` with `space`, `seed`, `numbering`, `promotion` and `primary`; `slots` and
 //!   `archive` serve third parties.
 //!
@@ -25,7 +25,6 @@ mod archive;
 mod config;
 mod damage;
 mod directory;
-mod disk;
 mod divergence;
 mod exposure;
 mod fingerprints;
@@ -70,15 +69,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::FutureExt;
 use futures::future::RemoteHandle;
-use nix::errno::Errno;
-use nix::sched::{CloneFlags, unshare};
-use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 
 pub(crate) use self::adoption::run as adopter_main;
 use self::archive::Archiver;
-pub(super) use self::directory::digest;
-use self::disk::Disk;
+pub(super) use self::directory::{birth_time, digest};
 pub(super) use self::inspector::findings;
 use self::installation::Installation;
 pub(super) use self::lineage::lineage;
@@ -91,8 +85,10 @@ use self::sql::Link;
 use self::standby::Standby;
 use self::survey::Survey;
 use self::write_monitor::WriteMonitor;
+use super::disk::Disk;
 use super::driver::{Driver, Fatal, Resigned, log};
 use super::server::Shared;
+use super::user::become_user;
 use crate::engine::BootTime;
 use crate::engine::replication::{CopyId, Guidance, Orders, Positions, Upstream, Warning};
 use crate::host::clock::boot_now;
@@ -163,7 +159,7 @@ impl Postgresql {
             adopted: adoption::Adopted::default(),
             leadership: Leadership::default(),
             upstream: None,
-            disk: Disk::new(site.directory.data.clone()),
+            disk: Disk::new(site.directory.data.clone(), |data| locations::links(data).into_values().collect()),
             archiver: Archiver::default(),
             survey: Survey::default(),
             readiness: Readiness::default(),
@@ -285,29 +281,4 @@ fn in_background<T: 'static>(work: impl Future<Output = T> + 'static) -> RemoteH
     let (task, handle) = work.remote_handle();
     tokio::task::spawn_local(task);
     handle
-}
-
-fn become_user(credentials: &Credentials) -> Result<()> {
-    umask(Mode::S_IRWXG | Mode::S_IRWXO);
-    let uid = credentials.uid;
-    let gid = credentials.gid;
-    match setgid(Gid::from_raw(gid)) {
-        // A user namespace that maps only root, as in the demo. PostgreSQL refuses to run as root.
-        Err(Errno::EINVAL) => {
-            unshare(CloneFlags::CLONE_NEWUSER)?;
-            let maps = [
-                ("setgroups", "deny".to_owned()),
-                ("uid_map", format!("{uid} 0 1")),
-                ("gid_map", format!("{gid} 0 1")),
-            ];
-            Ok(maps.into_iter().try_for_each(|(file, text)| fs::write(format!("/proc/self/{file}"), text))?)
-        }
-        result => {
-            result?;
-            setgroups(&credentials.groups.iter().copied().map(Gid::from_raw).collect::<Vec<_>>())?;
-            setuid(Uid::from_raw(uid))?;
-            // Otherwise /proc/self would belong to root.
-            Ok(nix::sys::prctl::set_dumpable(true)?)
-        }
-    }
 }

@@ -11,7 +11,6 @@ use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use super::config::{ROLE, STANDBY_NAMES, copy_of, literal, standby_names};
-use super::disk::SLOW;
 use super::numbering::LaterTimelines;
 use super::slots::{ReplicationSlot, SLOTS};
 use super::sql::QUICK;
@@ -20,6 +19,7 @@ use super::{Postgresql, in_background};
 use crate::engine::BootTime;
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Password, Positions};
 use crate::host::clock::boot_now;
+use crate::replica::disk::SLOW;
 use crate::replica::driver::{Resigned, SOON, STEADY};
 
 pub(super) const POLL: Duration = Duration::from_millis(5);

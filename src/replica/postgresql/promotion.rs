@@ -181,8 +181,7 @@ impl Postgresql {
             Some((_, required)) => required,
             None => {
                 self.verify_relations().await;
-                match self.required_position(status.as_ref()).await.and_then(|it| self.disk.check_space().map(|()| it))
-                {
+                match self.required_position(status.as_ref()).await.and_then(|it| self.check_space().map(|()| it)) {
                     Ok(required) => self.standby.required.insert((binding, required)).1,
                     Err(error) => {
                         // The agent gives up on a stopped copy that has a problem.

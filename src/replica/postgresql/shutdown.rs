@@ -11,7 +11,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::config::ROLE;
-use super::disk::SLOW;
 use super::divergence::LastSeen;
 use super::handover::{self, Receivers};
 use super::installation::TOOL_LIMIT;
@@ -24,6 +23,7 @@ use super::{Postgresql, relocation};
 use crate::engine::replication::{Positions, Role, StopPlan, WalEnd};
 use crate::host::clock::boot_now;
 use crate::host::procfs;
+use crate::replica::disk::SLOW;
 use crate::replica::driver::{STEADY, log};
 
 /// How long WAL receivers may take to confirm.

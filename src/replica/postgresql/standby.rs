@@ -15,10 +15,11 @@ use super::slots::{ReplicationSlot, SLOTS};
 use super::timeline::{Obstacle, lsn};
 use super::upstream::RETRY;
 use super::wal::{Control, ControlState};
-use super::{Postgresql, own_files, relocation};
+use super::{Postgresql, locations, own_files, relocation};
 use crate::engine::replication::{Binding, Content, Orders, Positions, Role, SyncState, adoption_advice};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
+use crate::replica::disk::free_bytes;
 use crate::replica::driver::{Fatal, SOON, STEADY, log};
 
 /// Replay that makes no progress for this long is reported. By default, PostgreSQL lets a reader block it for 30 s.
@@ -26,6 +27,7 @@ pub(super) const STUCK_AFTER: Duration = Duration::from_secs(10);
 const BLOCKED_AFTER: Duration = Duration::from_secs(60);
 /// After this time without replay, the received position is stored.
 const NOTE_AFTER: Duration = Duration::from_millis(500);
+const PROMOTION_BYTES: u64 = 17 << 20;
 
 const STATUS: &str = "pg_is_in_recovery() AS is_replica, coalesce(pg_last_wal_replay_lsn() - '0/0', 0) AS replayed,
     pg_last_wal_receive_lsn() - '0/0' AS received, pg_is_in_recovery() AND pg_is_wal_replay_paused() AS is_paused,
@@ -342,7 +344,7 @@ impl Postgresql {
         {
             self.note_confirmed(timeline, flushed)?;
         }
-        self.disk.check_space()?;
+        self.check_space()?;
         ensure!(!status.is_paused, "replay is paused; run pg_wal_replay_resume() on this copy");
         ensure!(
             !status.is_delayed || is_follower,
@@ -362,6 +364,13 @@ impl Postgresql {
                     .is_some_and(|(_, tail)| tail.end == status.replayed && Some(tail.reach) >= status.received);
             ensure!(is_complete, "replay is stuck at {}; see `pkgctl logs`", lsn(status.replayed));
         }
+        Ok(())
+    }
+
+    /// A replica can stream into recycled segments on a full disk, but its promotion needs a new one.
+    pub(super) fn check_space(&self) -> Result<()> {
+        let free = free_bytes(&self.site.directory.data.join(locations::WAL))?;
+        ensure!(free >= PROMOTION_BYTES, "the disk of pg_wal is too full for a promotion; free some space");
         Ok(())
     }
 

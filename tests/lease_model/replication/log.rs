@@ -12,7 +12,7 @@ use pkgctl::engine::{
 };
 use pkgctl::package::{Millis, NodeName, PackageName, parse};
 
-use super::{COPIES_MAX, Rule};
+use super::{Bounds, COPIES_MAX, Rule};
 
 /// An entry about one node. Its revision, token and ids are filled in from the state that it is applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +34,10 @@ pub enum Proposal {
     /// An operator's rebuild.
     Replace,
     AdoptStandby,
+    HandOver,
 }
 
-const PROPOSALS: [Proposal; 14] = {
+const PROPOSALS: [Proposal; 15] = {
     use Proposal::*;
     [
         Assign,
@@ -53,6 +54,7 @@ const PROPOSALS: [Proposal; 14] = {
         Rebuild,
         Replace,
         AdoptStandby,
+        HandOver,
     ]
 };
 
@@ -101,8 +103,14 @@ struct Known {
 
 impl Logs {
     /// In state 0, the first node is seeded and the package has no owner.
-    pub fn new(copies: usize, without: Option<Rule>) -> Self {
-        let (mut state, package) = (cluster(copies), PackageName::new("db").unwrap());
+    pub fn new(bounds: Bounds, without: Option<Rule>) -> Self {
+        // PostgreSQL's entries let any number of replicas join.
+        let resource = if bounds.is_mariadb && without != Some(Rule::OneReplicaJoins) {
+            "kind = 'mariadb'"
+        } else {
+            "kind = 'postgresql'\ncluster = '15/main'"
+        };
+        let (mut state, package) = (cluster(bounds.copies, resource), PackageName::new("db").unwrap());
         let nodes: Vec<NodeId> = state.nodes.keys().copied().collect();
         let change = Change::Seed { node: nodes[0], accept_loss: false, password: Password("secret".into()) };
         let seed = Command::ChangeReplication { package: package.clone(), revision: LogIndex(0), change };
@@ -213,6 +221,7 @@ impl Logs {
             Proposal::Rebuild => Change::Rebuild { node, replace: false },
             Proposal::Replace => Change::Rebuild { node, replace: true },
             Proposal::AdoptStandby => Change::AdoptStandby { node },
+            Proposal::HandOver => Change::HandOver { node },
         };
         Command::ChangeReplication { package, revision: stored.revision, change }
     }
@@ -265,7 +274,7 @@ fn append(state: &mut State, command: Command) -> Reply {
 }
 
 /// A cluster in which every node has a session and may run the package `db`.
-fn cluster(copies: usize) -> State {
+fn cluster(copies: usize, resource: &str) -> State {
     let names: Vec<String> = (0..copies).map(|at| format!("n{at}")).collect();
     let new_node = |at: usize| NewNode {
         name: NodeName::new(names[at].clone()).unwrap(),
@@ -296,8 +305,7 @@ fn cluster(copies: usize) -> State {
         must(&mut state, Command::VoterUp { voter: node, nonce: Nonce(node.0) });
         must(&mut state, Command::Register { node, nonce: Nonce(node.0), ttl: Millis(1500), supersedes: None });
     }
-    let text =
-        format!("name = \"db\"\nnodes = {names:?}\n[[resource]]\nkind = \"postgresql\"\ncluster = \"15/main\"\n");
+    let text = format!("name = \"db\"\nnodes = {names:?}\n[[resource]]\n{resource}\n");
     let definition = parse("db", &text).unwrap();
     let package = definition.name.clone();
     must(&mut state, Command::DefinePackage { definition, replaces: None });

@@ -1,4 +1,4 @@
-//! Replication rules R1 to R13 and R21, and invariant I7, checked exhaustively on the production `apply` and `orders`.
+//! Replication rules R1 to R13, R21 and R25 to R27, and invariant I7, checked exhaustively on the production `apply` and `orders`.
 //!
 //! One write is watched. It can be made at any moment on any primary, so it stands for every write. There is no lease:
 //! a primary runs on after its ownership ends. The bounds are one failed disk, one overtaken primary at a time and
@@ -21,13 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::world::{Model, Step, World, Write};
 
 const COPIES_MAX: usize = 3;
-const TWO: Bounds = Bounds { copies: 2, erases_disks: true, delays_replay: true, adopts: false };
+const TWO: Bounds = Bounds { copies: 2, erases_disks: true, delays_replay: true, adopts: false, is_mariadb: false };
 const TWO_ADOPTING: Bounds = Bounds { delays_replay: false, adopts: true, ..TWO };
-const THREE: Bounds = Bounds { copies: 3, erases_disks: true, delays_replay: false, adopts: false };
+const THREE: Bounds = Bounds { copies: 3, delays_replay: false, ..TWO };
 /// A twentieth of the states, and enough for the counterexamples that need three copies.
 const THREE_INTACT: Bounds = Bounds { erases_disks: false, ..THREE };
 /// Three copies are explored with erased disks or with delayed replay, because both together take too long.
 const THREE_DELAYED: Bounds = Bounds { delays_replay: true, ..THREE_INTACT };
+const TWO_MARIADB: Bounds = Bounds { is_mariadb: true, ..TWO };
+const THREE_MARIADB: Bounds = Bounds { is_mariadb: true, ..THREE_DELAYED };
 
 #[derive(Clone, Copy)]
 struct Bounds {
@@ -38,9 +40,11 @@ struct Bounds {
     delays_replay: bool,
     /// A stale copy is replaced by a standby or a backup, any number of times.
     adopts: bool,
+    /// Any one acknowledgement releases a commit, a restart loses the relay log, and a recovery can truncate the binary log.
+    is_mariadb: bool,
 }
 
-/// R1 to R13 and R21 in order. R6, R12 and R21 have two parts.
+/// R1 to R13, R21 and R25 to R27 in order. R6, R12, R21 and R25 have two parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     OnlyInSyncCopiesArePromoted,
@@ -60,6 +64,10 @@ enum Rule {
     ResumedPrimaryWaitsAtOnce,
     CheckPrecedesJoin,
     AdoptedDataIsKept,
+    OneReplicaJoins,
+    OnlyTheMemberAcknowledges,
+    RestartChangesTheId,
+    PromotionPrecedesTruncation,
 }
 
 /// The reachable states, in breadth-first order.
@@ -111,13 +119,13 @@ impl Graph {
         steps.join(", ")
     }
 
-    /// Unless a disk was lost, every state leads to a primary that has acknowledged the write, with all copies in sync.
+    /// Unless a disk was lost, every state leads to a primary that has acknowledged the write, with all copies in sync that can be.
     fn assert_recoverable(&self, model: &Model, copies: usize) {
         let (mut is_recoverable, mut queue, mut primaries) =
             (vec![false; self.worlds.len()], Vec::new(), BTreeSet::new());
         for (number, world) in self.worlds.iter().enumerate() {
             let log = model.logs.summary(world.log);
-            let is_whole = log.in_sync.count_ones() as usize == copies && !world.has_lost_disk;
+            let is_whole = log.in_sync.count_ones() as usize == model.copies_in_sync() && !world.has_lost_disk;
             if let (Some(primary), Write::Acknowledged) = (world.primary(&log), world.write)
                 && is_whole
                 && log.orders[primary].promote
@@ -168,6 +176,16 @@ fn three_copies_with_delayed_replay_keep_every_acknowledged_write_and_recover() 
     check_all_rules(THREE_DELAYED);
 }
 
+#[test]
+fn two_mariadb_copies_keep_every_acknowledged_write_and_recover() {
+    check_all_rules(TWO_MARIADB);
+}
+
+#[lab_test::extended]
+fn three_mariadb_copies_keep_every_acknowledged_write_and_recover() {
+    check_all_rules(THREE_MARIADB);
+}
+
 #[lab_test::extended]
 fn dropping_any_rule_loses_an_acknowledged_write_or_adopted_data() {
     for (rule, bounds) in [
@@ -188,6 +206,10 @@ fn dropping_any_rule_loses_an_acknowledged_write_or_adopted_data() {
         (Rule::ResumedPrimaryWaitsAtOnce, TWO),
         (Rule::CheckPrecedesJoin, TWO_ADOPTING),
         (Rule::AdoptedDataIsKept, TWO_ADOPTING),
+        (Rule::OneReplicaJoins, THREE_MARIADB),
+        (Rule::OnlyTheMemberAcknowledges, THREE_MARIADB),
+        (Rule::RestartChangesTheId, TWO_MARIADB),
+        (Rule::PromotionPrecedesTruncation, TWO_MARIADB),
     ] {
         let found = Graph::explore(&mut Model::new(bounds, Some(rule)), bounds.copies).err();
         println!("without {rule:?}, {}", found.unwrap_or_else(|| panic!("{rule:?} is not needed")));

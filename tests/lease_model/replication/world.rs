@@ -113,6 +113,10 @@ pub enum Step {
         is_complete: bool,
     },
     CheckFiles,
+    /// A MariaDB replica restarts, or starts replication anew.
+    LoseRelayLog,
+    /// A former MariaDB primary starts with the recovery that truncates. After a power loss, that can remove any recent write.
+    Truncate,
     PromoteUnclaimed,
     StopWaitingForIt,
     ReceiveOrdersOfClaim,
@@ -198,7 +202,7 @@ pub struct Model {
 
 impl Model {
     pub fn new(bounds: Bounds, without: Option<Rule>) -> Self {
-        Self { logs: Logs::new(bounds.copies, without), bounds, without }
+        Self { logs: Logs::new(bounds, without), bounds, without }
     }
 
     /// The steps to try for each node.
@@ -217,6 +221,11 @@ impl Model {
         if self.bounds.adopts {
             steps.extend([Step::Adopt { is_complete: true }, Step::Adopt { is_complete: false }, Step::CheckFiles]);
         }
+        if self.bounds.is_mariadb {
+            // Its server starts before the claim.
+            steps.retain(|step| !matches!(step, Step::Commit(Resume)));
+            steps.extend([Step::Commit(Proposal::HandOver), Step::LoseRelayLog, Step::Truncate]);
+        }
         let faulty = [
             (Rule::ClaimPrecedesPromotion, Step::PromoteUnclaimed),
             (Rule::DropPrecedesShrinking, Step::StopWaitingForIt),
@@ -225,6 +234,10 @@ impl Model {
         ];
         steps.extend(faulty.into_iter().filter(|(rule, _)| self.drops(*rule)).map(|(_, step)| step));
         steps
+    }
+
+    pub fn copies_in_sync(&self) -> usize {
+        if self.bounds.is_mariadb { 2 } else { self.bounds.copies }
     }
 
     fn drops(&self, rule: Rule) -> bool {
@@ -249,7 +262,8 @@ impl Model {
             }
             Step::Acknowledge => {
                 let Write::Pending { on, confirmed } = before.write else { return None };
-                let is_any_enough = me.waits & confirmed != 0 && self.drops(Rule::CommitsWaitForAll);
+                let heard = if self.drops(Rule::OnlyTheMemberAcknowledges) { confirmed } else { me.waits & confirmed };
+                let is_any_enough = heard != 0 && (self.bounds.is_mariadb || self.drops(Rule::CommitsWaitForAll));
                 world.write =
                     (on == at && (me.waits & !confirmed == 0 || is_any_enough)).then_some(Write::Acknowledged)?;
             }
@@ -268,10 +282,21 @@ impl Model {
             Step::CheckFiles if me.files == Files::Unchecked => world.servers[at].files = Files::Complete,
             Step::Crash if me.is_primary || before.is_bound && log.claimant == Some(at) => {
                 // Crash recovery replays the write again.
-                if me.wal == Wal::Replayed {
+                if me.wal == Wal::Replayed && !self.bounds.is_mariadb {
                     world.servers[at].wal = self.received();
                 }
                 return world.crash(log, at);
+            }
+            Step::LoseRelayLog if me.upstream.is_some() => {
+                if me.wal.is_replay_behind() {
+                    world.servers[at].wal = Wal::Missing;
+                }
+                world.servers[at].is_replaced |= log.members & bit != 0 && !self.drops(Rule::RestartChangesTheId);
+            }
+            Step::Truncate if !me.is_primary && me.upstream.is_none() => {
+                let has_successor = log.orders[at].is_stale && before.primary(log).is_some();
+                (has_successor || self.drops(Rule::PromotionPrecedesTruncation)).then_some(())?;
+                world.servers[at].wal = Wal::Missing;
             }
             Step::ReplaceDisk if !before.has_lost_disk && log.members & bit != 0 => {
                 world.servers[at] = Server { is_replaced: true, wal: Wal::Missing, ..*me };
@@ -324,6 +349,10 @@ impl Model {
         let proposal = match proposal {
             _ if is_claim && (log.owner != Some(at) || me.is_primary || before.is_bound) => return None,
             _ if is_claim && me.wal.is_replay_behind() && !self.drops(Rule::ReplayPrecedesClaim) => return None,
+            // A replica alone could restart, so the last primary gives up its standing only with its disk.
+            Proposal::DropUnfit if self.bounds.is_mariadb && log.claimant == Some(at) && !me.is_replaced => {
+                return None;
+            }
             Proposal::Resume if me.is_replaced => Proposal::ResumeReplaced,
             Proposal::Claim if me.is_replaced && !self.drops(Rule::DiskMatchesTheLog) => Proposal::ClaimReplaced,
             Proposal::Join if me.upstream.is_none() || me.upstream != log.claimant => return None,
@@ -342,6 +371,10 @@ impl Model {
             Proposal::Admit => world.admission = None,
             Proposal::Rebuild | Proposal::Replace => me.is_rebuilt = false,
             _ => {}
+        }
+        // A MariaDB candidate has stopped receiving before it claims.
+        if is_claim && self.bounds.is_mariadb {
+            me.upstream = None;
         }
         if matches!(proposal, Proposal::Admit | Proposal::Replace) {
             me.is_adopted = false;

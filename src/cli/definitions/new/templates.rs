@@ -26,6 +26,7 @@ pub(super) const TEMPLATES: &[(&str, &str)] = templates![
     "haproxy",
     "health-port",
     "hetzner",
+    "mariadb",
     "nfs-client",
     "nfs-server",
     "nginx",

@@ -13,7 +13,11 @@ impl<'s> Group<'s> {
     fn database(self) -> Option<&'s PostgresqlResource> {
         match self.service {
             Replicated::Postgresql(database) => Some(database),
-            Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) | Replicated::Redis(_) => None,
+            Replicated::Drbd(_)
+            | Replicated::Script(..)
+            | Replicated::Agent(_)
+            | Replicated::Redis(_)
+            | Replicated::Mariadb(_) => None,
         }
     }
 

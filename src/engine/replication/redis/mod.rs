@@ -154,7 +154,11 @@ impl<'s> Group<'s> {
     fn redis(self) -> Option<&'s RedisResource> {
         match self.service {
             Replicated::Redis(redis) => Some(redis),
-            Replicated::Postgresql(_) | Replicated::Drbd(_) | Replicated::Script(..) | Replicated::Agent(_) => None,
+            Replicated::Postgresql(_)
+            | Replicated::Mariadb(_)
+            | Replicated::Drbd(_)
+            | Replicated::Script(..)
+            | Replicated::Agent(_) => None,
         }
     }
 

@@ -124,7 +124,7 @@ pub const NOT_HERE: &[(&str, &str)] = &[
         "heartbeat:ManageVE",
         "its container could stay active on the old node after a failover; use kind = \"container\" or heartbeat:lxc",
     ),
-    ("heartbeat:mariadb", "its promotion is not supported; use heartbeat:mysql for a single instance"),
+    ("heartbeat:mariadb", "use kind = \"mariadb\", or heartbeat:mysql for a single instance"),
     (
         "heartbeat:mdraid",
         "its array could stay active on the old node after a failover; use kind = \"volume_group\" with LVM mirroring",

@@ -1,0 +1,82 @@
+//! Copies that have diverged or broken.
+
+use nix::sys::signal::Signal;
+
+use super::fixture::{DATA, Database, PAIR};
+use crate::support::commands::expect;
+use crate::support::postgresql::until_copy;
+use crate::support::shell::output;
+
+fn former_directories(database: &Database, node: &str) -> usize {
+    output(&database.bench, node, &format!("ls {DATA}/.pkgctl")).unwrap().matches("old-").count()
+}
+
+/// Leaves the primary with a transaction that is in its binary log, and that the replica never gets.
+fn strand_a_commit(database: &Database, primary: &str, replica: &str) {
+    database.block_replication(replica);
+    database.bench.until("a commit waits", || {
+        database.sql(primary, "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'").ends_with("\t1")
+    });
+}
+
+#[lab]
+fn a_former_primary_rejoins_after_a_crash_and_is_cloned_if_it_has_more_commits() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    strand_a_commit(database, "n1", "n2");
+    database.signal("n1", Signal::SIGKILL);
+    assert_eq!(database.assert_nothing_lost(), "n2");
+    database.restore_replication("n2");
+    database.until_replicated();
+    assert_eq!(former_directories(database, "n1"), 0, "the recovery has not removed the waiting transaction");
+
+    // A shutdown commits it.
+    strand_a_commit(database, "n2", "n1");
+    database.signal("n2", Signal::SIGTERM);
+    assert_eq!(database.assert_nothing_lost(), "n1");
+    database.restore_replication("n1");
+    database.until_replicated();
+    assert_eq!(former_directories(database, "n2"), 1);
+    assert!(database.copy("n2")["warnings"].to_string().contains("has commits that the primary lacks"));
+}
+
+#[lab]
+fn a_replica_with_a_local_write_or_an_error_waits_for_an_operator() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    database.sql("n2", "INSERT INTO app.writes VALUES (1)");
+    database.until_problem("n2", "a client has written to this replica");
+    until_copy(&database.bench, "n2", "replica", "stale");
+    database.signal("n2", Signal::SIGKILL);
+    database.until_written();
+    database.bench.until("the row is kept", || {
+        database.try_sql("n2", "SELECT id FROM app.writes WHERE id = 1").as_deref() == Ok("1")
+    });
+    expect(database.ctl("move testpkg1"), 4, "made outside pkgctl");
+    expect(database.ctl("replica rebuild testpkg1 --node n2"), 0, "in sync");
+    assert_eq!(former_directories(database, "n2"), 1);
+
+    database.sql("n2", "SET sql_log_bin = 0; INSERT INTO app.writes VALUES (2)");
+    database.sql("n1", "INSERT INTO app.writes VALUES (2)");
+    database.until_problem("n2", "stopped with error 1062");
+    until_copy(&database.bench, "n2", "replica", "stale");
+    database.until_written();
+    database.sql("n2", "SET sql_log_bin = 0; DELETE FROM app.writes WHERE id = 2");
+    database.until_replicated();
+    assert_eq!(former_directories(database, "n2"), 1);
+    database.operate("move testpkg1");
+    assert_eq!(database.assert_nothing_lost(), "n2");
+}
+
+#[lab]
+fn a_replica_whose_binary_logs_were_purged_is_cloned() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    database.operate("stop testpkg1 --node n2");
+    database.until_written();
+    database.bench.until("the logs are purged", || {
+        let purge = "FLUSH BINARY LOGS; PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY; SHOW BINARY LOGS";
+        !database.sql("n1", purge).contains(".000001")
+    });
+    database.operate("run testpkg1 --node n2");
+    database.until_replicated();
+    assert_eq!(database.log("n2").matches("cloned n1").count(), 2);
+    database.bench.until("the outdated data is deleted", || former_directories(database, "n2") == 0);
+}
