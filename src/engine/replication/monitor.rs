@@ -337,6 +337,9 @@ fn withdraw(group: Group<'_>, me: NodeId, seen: &Observation) -> Option<Change> 
     }
     let why = match group.is_replaced(me, seen.content) {
         true if group.capabilities.mode == ReplicationMode::Async => "it has restarted",
+        true if group.capabilities.has_one_acknowledger => {
+            "it has restarted or lost its relay log, or its data was replaced"
+        }
         true => "its data was wiped, replaced or outdated",
         false if group.has_outside_writes(me) => "it has commits that were made outside pkgctl",
         false if is_reverted(group, seen) => "its data was reverted to an older state",

@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use futures::future::RemoteHandle;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, SinkExt, StreamExt};
+use itertools::Itertools;
 use ring::hmac;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,7 +23,7 @@ use tokio_util::bytes::{Buf, Bytes};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use super::accounts::ADMINISTRATOR;
-use super::directory::{Directory, list};
+use super::directory::{Directory, list, name_of};
 use super::options::program;
 use super::random;
 use crate::host::health_port::listen_everywhere;
@@ -32,6 +33,7 @@ const GREETING_WITHIN: Duration = Duration::from_secs(5);
 /// A peer that has lost power closes no connection. `mariadb-backup` can wait long for a lock, so the limit is generous.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 const CONNECTIONS_MAX: usize = 16;
+const MESSAGES_LOGGED: usize = 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The estimated size in bytes.
@@ -104,6 +106,8 @@ impl Donor {
         let messages = tempfile::NamedTempFile::new_in(&temporary)?;
         let mut command = Command::from(program("mariadb-backup"));
         command.arg(format!("--defaults-file={}", login.display())).args(["--backup", "--stream=xbstream"]);
+        // It fails on a directory that it cannot read, as at the top of a filesystem.
+        command.arg("--databases-exclude=lost+found .pkgctl .snapshot .snapshots");
         for (option, path) in [("socket", &*self.socket), ("datadir", &self.data), ("tmpdir", temporary.path())] {
             command.arg(format!("--{option}={}", path.display()));
         }
@@ -115,9 +119,11 @@ impl Donor {
             send(connection, DATA, &chunk[..length]).await?;
         }
         let status = backup.wait().await?;
-        let messages = fs::read(&messages)?;
-        let messages = String::from_utf8_lossy(&messages);
-        ensure!(status.success(), "mariadb-backup failed ({status}): {}", messages.lines().last().unwrap_or_default());
+        if !status.success() {
+            let messages = fs::read(&messages)?;
+            String::from_utf8_lossy(&messages).lines().tail(MESSAGES_LOGGED).for_each(|line| eprintln!("{line}"));
+            bail!("mariadb-backup has failed ({status}); see `pkgctl logs` there");
+        }
         Ok(())
     }
 }
@@ -125,8 +131,7 @@ impl Donor {
 /// The schemas and the shared tablespaces. Logs are not copied.
 fn backup_size(entries: &[PathBuf]) -> u64 {
     let size = |path: &PathBuf| fs::metadata(path).map_or(0, |metadata| metadata.len());
-    let is_tablespace =
-        |path: &Path| ["ibdata", "undo"].iter().any(|it| super::directory::name_of(path).starts_with(it));
+    let is_tablespace = |path: &Path| ["ibdata", "undo"].iter().any(|it| name_of(path).starts_with(it));
     let of_entry = |path: &PathBuf| match list(path) {
         Ok(files) => files.iter().map(size).sum(),
         Err(_) if is_tablespace(path) => size(path),

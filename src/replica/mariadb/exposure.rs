@@ -23,7 +23,10 @@ pub(super) fn restriction(options: &Options) -> Option<(String, Vec<IpAddr>)> {
     if options.is_on("skip_networking") {
         return Some(("skip_networking".to_owned(), Vec::new()));
     }
-    let setting = options.get("bind_address").filter(|setting| !["", "*", "0.0.0.0", "::"].contains(setting))?;
+    if options.listens_everywhere() {
+        return None;
+    }
+    let setting = options.get("bind_address")?;
     let addresses = setting.split(',').flat_map(|name| resolve(name.trim())).collect();
     Some((format!("bind_address = {setting}"), addresses))
 }

@@ -16,8 +16,6 @@ const FORCED: [&str; 16] = [
     "--read-only=ON",
     "--skip-slave-start",
     "--skip-networking=OFF",
-    // A floating address can arrive after the start.
-    "--bind-address=*",
     "--log-slave-updates=ON",
     "--gtid-strict-mode=ON",
     "--sync-binlog=1",
@@ -32,6 +30,7 @@ const FORCED: [&str; 16] = [
     "--rpl-semi-sync-slave-kill-conn-timeout=1",
     "--slave-net-timeout=5",
     "--ignore-db-dirs=.pkgctl",
+    "--ignore-db-dirs=lost+found",
 ];
 
 /// They apply unless the files have one of the named options.
@@ -127,6 +126,11 @@ impl Options {
         self.get(name).is_some_and(|value| values.iter().any(|it| value.eq_ignore_ascii_case(it)))
     }
 
+    /// Whether `bind_address` names all addresses of at least one family.
+    pub(super) fn listens_everywhere(&self) -> bool {
+        self.get("bind_address").is_none() || self.is_one_of("bind_address", &["*", "0.0.0.0", "::"])
+    }
+
     /// The directories that the server needs, but cannot create.
     pub(super) fn own_directories(&self) -> Vec<PathBuf> {
         let files = [Some(self.socket.clone()), self.get("pid_file").map(|file| self.data.join(file))];
@@ -142,10 +146,7 @@ impl Options {
 
     /// The arguments that select the configuration and the data.
     pub(super) fn location(&self, data: &Path) -> Vec<String> {
-        defaults_file(self.config.as_deref())
-            .into_iter()
-            .chain([format!("--datadir={}", data.display())])
-            .collect()
+        defaults_file(self.config.as_deref()).into_iter().chain([format!("--datadir={}", data.display())]).collect()
     }
 
     pub(super) fn server_arguments(&self) -> Vec<String> {
@@ -153,6 +154,10 @@ impl Options {
         arguments.push(format!("--socket={}", self.socket.display()));
         let defaults = DEFAULTS.iter().filter(|(names, _)| names.iter().all(|name| self.get(name).is_none()));
         arguments.extend(defaults.map(|(_, argument)| argument).chain(&FORCED).map(|it| (*it).to_owned()));
+        // A floating address can arrive after the start.
+        if !self.listens_everywhere() {
+            arguments.push("--bind-address=*".to_owned());
+        }
         if self.is_on("event_scheduler") {
             arguments.push("--event-scheduler=OFF".to_owned());
         }

@@ -88,7 +88,7 @@ fn a_pair_takes_over_and_its_survivor_commits_alone() {
     database.until_replicated();
     database.bench.lab.power_off("n2").unwrap();
     database.bench.until("n1 has lost quorum", || database.ctl("status").1.contains("fence confirm"));
-    expect(database.ctl("fence confirm n2 --yes"), 0, "");
+    expect(database.ctl("fence confirm n2 --yes-i-know"), 0, "");
     assert_eq!(database.assert_nothing_lost(), "n1");
     database.bench.lab.power_on("n2").unwrap();
     database.until_replicated();

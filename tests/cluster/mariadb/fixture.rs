@@ -254,6 +254,6 @@ impl Database {
     }
 
     pub fn log(&self, node: &str) -> String {
-        run(&self.bench, node, "logs testpkg1 -n 100000").1
+        run(&self.bench, node, &format!("logs testpkg1 --node {node} --tail 100000000")).1
     }
 }

@@ -2,6 +2,7 @@
 
 mod failover;
 mod fixture;
+mod measurement;
 mod operations;
 mod repairs;
 mod soak;

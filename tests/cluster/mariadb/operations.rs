@@ -13,7 +13,7 @@ fn drains_restarts_maintenance_and_a_halt_lose_nothing_and_leave_no_warning() {
         database.bench.until_observed(
             "the check passes",
             || database.ctl("status --check").1,
-            |it| it.starts_with("OK"),
+            |it| it.starts_with("PKGCTL OK"),
         )
     };
     is_healthy();
@@ -28,7 +28,7 @@ fn drains_restarts_maintenance_and_a_halt_lose_nothing_and_leave_no_warning() {
     database.operate("node drain n1");
     database.assert_nothing_lost();
     eprintln!("the drain paused writes for {:.2?}", database.writer.longest_pause(since));
-    for line in ["node undrain n1", &format!("node undrain {standby}"), "restart testpkg1", "node roll --yes -- true"] {
+    for line in ["node undrain n1", &format!("node undrain {standby}"), "restart testpkg1", "node roll -- true"] {
         database.until_replicated();
         database.operate(line);
         database.assert_nothing_lost();

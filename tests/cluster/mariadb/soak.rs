@@ -110,14 +110,14 @@ fn soak(copies: &'static [&'static str]) {
             .bench
             .until("the copies are equal", || database.try_sql(node, &count) == database.try_sql(primary, &count));
     }
-    let events = database.ctl("history testpkg1 --since 1d -n 100000").1;
+    let events = String::from_iter(copies.iter().map(|node| database.log(node)));
     eprintln!(
         "{} copies: none of {} acknowledged commits lost in {counts:?}; {unprotected} faults came without an in-sync replica; {} \
-         promotions, {} rebuilds",
+         promotions, {} clones",
         copies.len(),
         database.writer.acknowledged().len(),
-        events.matches("promoting the copy").count(),
-        events.matches("rebuilding the copy").count()
+        events.matches("pkgctl: promoted the copy").count(),
+        events.matches("pkgctl: cloned").count()
     );
 }
 

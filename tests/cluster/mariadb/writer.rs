@@ -47,6 +47,10 @@ impl Writer {
         Self { record, thread: Some(thread) }
     }
 
+    pub fn stop(&self) {
+        self.record.is_stopped.store(true, Ordering::Relaxed);
+    }
+
     pub fn acknowledged(&self) -> Vec<u64> {
         self.record.acknowledged.lock().unwrap().keys().copied().collect()
     }
@@ -88,7 +92,7 @@ impl Record {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.record.is_stopped.store(true, Ordering::Relaxed);
+        self.stop();
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
