@@ -228,6 +228,10 @@ impl Supervisor {
         }
         let keep = work.phase == Phase::Running || work.phase == Phase::Starting;
         let Some(slot) = work.slots.iter_mut().find(|s| s.resource.name == *name) else { return };
+        // The stop of a unit ends its leash, which is no failure during a restart or an update.
+        if slot.state == ResourceState::Stopping && work.update.is_stopping() {
+            return;
+        }
         let name = slot.resource.label();
         let soon = slot.restarts.stable_at().is_some_and(|at| now < at);
         let is_program = matches!(slot.resource.hold(), Hold::Program(_));

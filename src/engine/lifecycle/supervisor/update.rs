@@ -77,6 +77,11 @@ impl Update {
         stage_id(self.stage).is_some()
     }
 
+    /// Whether this is the stop stage.
+    pub(super) fn is_stopping(&self) -> bool {
+        matches!(self.stage, Stage::Stop { .. })
+    }
+
     /// Whether this is the start stage.
     pub(super) fn is_starting(&self) -> bool {
         matches!(self.stage, Stage::Start { .. })

@@ -26,6 +26,16 @@ fn resources_before_the_changed_one_keep_running() {
 }
 
 #[test]
+fn an_exit_during_a_planned_stop_is_no_crash() {
+    let mut bench = running();
+    bench.supervisor.set_stage(stop(Wait::Nothing));
+    assert_eq!(bench.due(), "stop web");
+    bench.supervisor.reports();
+    bench.exit();
+    assert_eq!(bench.supervisor.reports(), []);
+}
+
+#[test]
 fn a_stop_waits_for_dependents_without_limit_and_for_a_switchover_briefly() {
     for (wait, stops) in [(Wait::Dependents, "nothing"), (Wait::Switchover, "stop web")] {
         let mut bench = running();
