@@ -167,7 +167,7 @@ async fn abort(client: &Client, out: &Out) -> Result<(), Failed> {
         let RollView { node, step, is_drained, progress, .. } = client.after_change().get(Route::Roll).await?;
         out.say(&format!("the roll was aborted while {progress}"));
         if step == RollStep::Running {
-            out.say(&format!("the command was not killed; see `pkgctl node roll --output {node}`"));
+            out.say(&format!("a command that still runs is not killed; see `pkgctl node roll --output {node}`"));
         }
         if is_drained {
             out.say(&format!("{node} stays drained until `pkgctl node undrain {node}`"));
