@@ -38,6 +38,12 @@ pub(super) async fn mask<P: Platform>(platform: &P, package: &PackageName, units
         if !has_load_state(platform, unit, "loaded").await {
             return;
         }
+        // Its socket unit would hold the port.
+        let socket = unit.replace(".service", ".socket");
+        if socket != *unit && has_load_state(platform, &socket, "loaded").await {
+            systemctl(platform, "stop", &socket, MASKED_WITHIN).await;
+            systemctl(platform, "mask", &socket, MASKED_WITHIN).await;
+        }
         let is_disabled = systemctl(platform, "disable", unit, MASKED_WITHIN).await;
         let line = if systemctl(platform, "mask", unit, MASKED_WITHIN).await && is_disabled {
             format!("disabled and masked {unit}, which would run a second server on the same data")

@@ -153,14 +153,14 @@ pub enum ReplicaCommand {
         #[arg(long, value_name = "NODE")]
         from: NodeName,
         /// Use the node's copy even if it is not in sync; halt a running package first. The writes that the copy lacks
-        /// are lost, and other PostgreSQL or DRBD copies are replaced
+        /// are lost, and other database or DRBD copies are replaced
         #[arg(long)]
         accept_loss: bool,
         /// Do not wait for the package to start
         #[arg(long)]
         no_wait: bool,
     },
-    /// Replace a node's PostgreSQL or DRBD data with a full copy of the primary, which must be running on another node
+    /// Replace a node's database or DRBD data with a full copy of the primary, which must be running on another node
     ///
     /// For PostgreSQL, the old directory is kept beside the new one. If the resource
     /// sets `cluster` (Debian, Ubuntu), pkgctl stops and disables the distribution's PostgreSQL service on that node;

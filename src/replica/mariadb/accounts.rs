@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use tokio::time::sleep;
 
-use super::sql::{Link, literal};
+use super::sql::{Link, Session, literal};
 use crate::engine::replication::{CopyId, Orders};
 use crate::replica::driver::SOON;
 
@@ -15,8 +15,6 @@ pub(super) const ADMINISTRATOR: &str = "pkgctl";
 /// For asynchronous replication, and for the questions that the copies ask each other.
 pub(super) const REPLICA: &str = "pkgctl_replica";
 const ACKNOWLEDGER_PREFIX: &str = "pkgctl_sync_";
-/// Matches the sessions of all of these in the process list.
-pub(super) const IS_OWN: &str = r"user RLIKE '^pkgctl(_replica|_sync_.*)?$'";
 
 /// The accounts that a server should have.
 #[derive(Clone, PartialEq)]
@@ -29,6 +27,14 @@ pub(super) struct Accounts {
 /// The only account through which a copy acknowledges commits.
 pub(super) fn acknowledger(copy: CopyId) -> String {
     format!("{ACKNOWLEDGER_PREFIX}{:016x}", copy.0)
+}
+
+fn is_acknowledger(user: &str) -> bool {
+    user.starts_with(ACKNOWLEDGER_PREFIX)
+}
+
+pub(super) fn is_own(user: &str) -> bool {
+    user == ADMINISTRATOR || user == REPLICA || is_acknowledger(user)
 }
 
 /// Adds the classes of characters that `simple_password_check` requires.
@@ -50,6 +56,17 @@ pub(super) fn init_file(password: &str) -> String {
     )
 }
 
+/// The statement that restores the controller's own account.
+pub(super) fn administrator(password: &str) -> String {
+    format!("GRANT ALL ON *.* TO {ADMINISTRATOR}@localhost IDENTIFIED BY {} WITH GRANT OPTION", literal(password))
+}
+
+/// Changes with each password and global privilege of pkgctl's accounts.
+pub(super) async fn rows(link: &mut Link) -> Result<Vec<String>> {
+    link.all("SELECT CONCAT(user, host, priv) FROM mysql.global_priv WHERE user LIKE 'pkgctl%' ORDER BY host, user")
+        .await
+}
+
 impl Accounts {
     pub(super) fn of(orders: &Orders, acknowledger: Option<CopyId>) -> Self {
         Self { acknowledger, password: password(orders), peers: orders.peers.clone() }
@@ -62,30 +79,31 @@ impl Accounts {
         let account = |user: &str, host: &str| format!("{}@{}", literal(user), literal(host));
         let wanted: BTreeSet<String> =
             users.flat_map(|user| self.peers.iter().map(move |peer| account(user, &peer.to_string()))).collect();
-        let existing = format!("SELECT user, host FROM mysql.global_priv WHERE {IS_OWN} AND user <> '{ADMINISTRATOR}'");
-        for (user, host) in link.all::<(String, String)>(&existing).await? {
-            if !wanted.contains(&account(&user, &host)) {
+        for (user, host) in link.all::<(String, String)>("SELECT user, host FROM mysql.global_priv").await? {
+            if (user == REPLICA || is_acknowledger(&user)) && !wanted.contains(&account(&user, &host)) {
                 link.execute(&format!("DROP USER {}", account(&user, &host))).await?;
             }
         }
         // A session shows its user before the account is looked up, so none can appear later.
-        let former =
-            format!("user RLIKE '^{ACKNOWLEDGER_PREFIX}' AND user <> {}", literal(&member.unwrap_or_default()));
+        let is_former = |session: &Session| is_acknowledger(&session.user) && Some(&session.user) != member.as_ref();
         for _ in 0..100 {
-            if link.kill(&former).await?.is_empty() {
+            if link.kill(is_former).await?.is_empty() {
                 return self.grant(link, &wanted).await;
             }
             sleep(SOON).await;
         }
-        anyhow::bail!("the connection of a former synchronous replica does not end")
+        bail!("the connection of a former synchronous replica does not end")
     }
 
     async fn grant(&self, link: &mut Link, accounts: &BTreeSet<String>) -> Result<()> {
         let password = literal(&self.password);
         let with_passwords: Vec<String> = accounts.iter().map(|it| format!("{it} IDENTIFIED BY {password}")).collect();
         // One statement, so that no replica finds its account without the privilege.
-        link.execute(&format!("GRANT REPLICATION SLAVE, SLAVE MONITOR ON *.* TO {}", with_passwords.join(", ")))
-            .await?;
+        link.execute(&format!(
+            "GRANT REPLICATION SLAVE, SLAVE MONITOR, BINLOG MONITOR ON *.* TO {}",
+            with_passwords.join(", ")
+        ))
+        .await?;
         let accounts = Vec::from_iter(accounts.iter().map(String::as_str)).join(", ");
         link.execute(&format!("GRANT SELECT (db, name, status) ON mysql.event TO {accounts}")).await?;
         link.execute(&format!("ALTER USER {accounts} PASSWORD EXPIRE NEVER")).await

@@ -16,6 +16,7 @@ pub(super) struct Binlog {
     base: PathBuf,
     /// The position at which each known file begins. The last one is being written.
     starts: BTreeMap<u32, u64>,
+    latest_end: u64,
 }
 
 impl Binlog {
@@ -24,7 +25,7 @@ impl Binlog {
         let base: String = link.one("SELECT @@global.log_bin_basename").await?;
         let file: String = column(&link.one("SHOW MASTER STATUS").await?, "File")?;
         let number = number_of(&file).context("the binary log has no number")?;
-        Ok(Self { base: base.into(), starts: BTreeMap::from([(number, ORIGIN)]) })
+        Ok(Self { base: base.into(), starts: BTreeMap::from([(number, ORIGIN)]), latest_end: 0 })
     }
 
     /// The end of everything that has been written. None if the log has been reset.
@@ -35,7 +36,9 @@ impl Binlog {
             let has_next = self.size(number + 1).is_some();
             let size = self.size(number);
             if !has_next {
-                return Some(start + size?);
+                let end = start + size?;
+                self.latest_end = self.latest_end.max(end);
+                return (end == self.latest_end).then_some(end);
             }
             self.starts.insert(number + 1, start + size.unwrap_or_default());
         }
@@ -70,7 +73,8 @@ mod tests {
         let write = |name: &str, size| fs::write(directory.path().join(name), vec![0; size]).unwrap();
         write("bin.000001", 500);
         write("bin.000002", 300);
-        let mut log = Binlog { base: directory.path().join("bin"), starts: BTreeMap::from([(2, ORIGIN)]) };
+        let mut log =
+            Binlog { base: directory.path().join("bin"), starts: BTreeMap::from([(2, ORIGIN)]), latest_end: 0 };
         assert_eq!(log.end(), Some(ORIGIN + 300));
         assert_eq!(log.position(&("bin.000003".to_owned(), 4)), None);
         write("bin.000003", 70);
@@ -78,6 +82,8 @@ mod tests {
         assert_eq!(log.position(&("bin.000003".to_owned(), 4)), Some(ORIGIN + 304));
         assert_eq!(log.position(&("bin.000001".to_owned(), 100)), Some(ORIGIN - 400));
         assert_eq!(log.position(&(String::new(), 4)), None);
+        write("bin.000003", 60);
+        assert_eq!(log.end(), None);
         fs::remove_file(directory.path().join("bin.000003")).unwrap();
         assert_eq!(log.end(), None);
     }

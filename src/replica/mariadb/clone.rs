@@ -3,10 +3,12 @@
 //! Each side proves that it knows the replication password by signing the other's random number. The primary then sends
 //! frames, whose first byte is their type. Like the replication stream, they are not encrypted.
 
+use std::cell::RefCell;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -45,7 +47,7 @@ const END: u8 = b'e';
 type Connection = Framed<TcpStream, LengthDelimitedCodec>;
 
 /// What a primary needs in order to send clones.
-#[derive(Clone, PartialEq)]
+#[derive(Clone)]
 pub(super) struct Donor {
     pub data: PathBuf,
     pub socket: PathBuf,
@@ -55,26 +57,28 @@ pub(super) struct Donor {
 
 /// Serves clones until it is dropped.
 pub(super) struct Service {
-    pub donor: Donor,
+    /// It applies to the next connection.
+    pub donor: Rc<RefCell<Donor>>,
     _task: RemoteHandle<()>,
 }
 
 impl Service {
     pub(super) fn start(port: u16, donor: Donor) -> Result<Self> {
         let listener = TcpListener::from_std(listen_everywhere(port)?.into())?;
-        let (task, handle) = donor.clone().serve(listener).remote_handle();
+        let donor = Rc::new(RefCell::new(donor));
+        let (task, handle) = Donor::serve(donor.clone(), listener).remote_handle();
         tokio::task::spawn_local(task);
         Ok(Self { donor, _task: handle })
     }
 }
 
 impl Donor {
-    async fn serve(self, listener: TcpListener) {
+    async fn serve(current: Rc<RefCell<Self>>, listener: TcpListener) {
         let mut transfers = FuturesUnordered::new();
         loop {
             tokio::select! {
                 accepted = listener.accept(), if transfers.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) => transfers.push(self.answer(stream, peer)),
+                    Ok((stream, peer)) => transfers.push(current.borrow().clone().answer(stream, peer)),
                     Err(_) => sleep(STEADY).await,
                 },
                 Some(()) = transfers.next() => {}
@@ -82,7 +86,7 @@ impl Donor {
         }
     }
 
-    async fn answer(&self, stream: TcpStream, peer: SocketAddr) {
+    async fn answer(self, stream: TcpStream, peer: SocketAddr) {
         // Port scans are not logged.
         let Ok(mut connection) = greet(stream, &self.secret, ["primary", "replica"]).await else { return };
         let peer = peer.ip().to_canonical();

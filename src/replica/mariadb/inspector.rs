@@ -100,6 +100,7 @@ impl Inspector<'_> {
         self.tables(&directory)?;
         if directory.id().is_none() {
             self.outside_primary(&directory);
+            self.login(&options, &directory);
             self.exposure(&options, &directory)?;
         }
         Ok(())
@@ -138,6 +139,16 @@ impl Inspector<'_> {
             let remedy =
                 "seed from its primary and rebuild this copy, or run STOP ALL SLAVES and RESET SLAVE ALL on it";
             self.add("source", "the server is set up to replicate from a primary outside pkgctl".to_owned(), remedy);
+        }
+    }
+
+    fn login(&mut self, options: &Options, directory: &Directory) {
+        if directory.is_in_use()
+            && let Err(error) = block_on(async { as_root(options).execute("DO 0").await })
+        {
+            let what = format!("a seed cannot compare the GTIDs of this server with the others ({error:#})");
+            let remedy = "let root log in over the socket with the plugin unix_socket";
+            self.findings.push(NodeProblem::warning(self.resource.clone(), "login", &what, remedy));
         }
     }
 

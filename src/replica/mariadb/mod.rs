@@ -85,8 +85,9 @@ impl Mariadb {
                 .with_context(|| format!("cannot create {}", directory.display()))?;
         }
         let (_, limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
-        // A container may forbid a higher limit, and the server then reports that it has reduced its caches.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, OPEN_FILES, limit.max(OPEN_FILES));
+        // A container may forbid a higher limit.
+        setrlimit(Resource::RLIMIT_NOFILE, OPEN_FILES, limit.max(OPEN_FILES))
+            .or_else(|_| setrlimit(Resource::RLIMIT_NOFILE, limit, limit))?;
         become_user(credentials).with_context(|| format!("cannot become user {}", database.user))?;
         shared.observe(|seen| (seen.positions, seen.port) = (Some(Positions::default()), Some(options.port)));
         shared.driver_reports_binding.set(true);

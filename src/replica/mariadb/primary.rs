@@ -6,23 +6,25 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 
-use super::accounts::{self, Accounts, IS_OWN};
+use super::accounts::{self, Accounts};
 use super::binlog::Binlog;
 use super::clone::{Donor, Service};
 use super::followers::Followers;
+use super::promotion::take_primary_id;
 use super::source::ReplicaStatus;
-use super::sql::Link;
+use super::sql::{Link, Session};
 use super::{Mariadb, events};
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Positions, Role, Warning};
 use crate::engine::{BootTime, LogIndex};
 use crate::host::clock::boot_now;
 use crate::replica::disk::{SLOW, free_bytes};
-use crate::replica::driver::{Fatal, Resigned, SOON, STEADY, log};
+use crate::replica::driver::{Resigned, SOON, STEADY, log};
 
 /// How long the primary's disk may hang before a failover.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// With less space, commits wait for more instead of failing.
 const FREE_BYTES_MIN: u64 = 64 << 10;
+const BINLOG_RESET: &str = "the binary log was reset";
 const SURVEY_EVERY: Duration = Duration::from_secs(5);
 /// An outside replica reconnects every minute by default.
 const WARN_OF_OUTSIDER_FOR: Duration = Duration::from_secs(150);
@@ -104,7 +106,11 @@ impl Mariadb {
         let status = status?;
         let member = orders.wait_for.first().map(|member| member.id);
         self.take_orders(orders.revision, member, &status).await?;
+        if self.leadership()?.binlog.end().is_none() {
+            self.restart_history().await?;
+        }
         let acknowledger = self.record(orders, &status).await?;
+        self.server()?.undo_changes(Role::Primary).await?;
         self.server()?.ensure_accounts(Accounts::of(orders, member)).await?;
         if status.clients > u64::from(acknowledger.is_some()) && self.leadership()?.is_waiting {
             self.disconnect_outsiders().await?;
@@ -113,6 +119,7 @@ impl Mariadb {
         if acknowledger.is_some() && status.clients > 0 && self.leadership()?.barrier.is_none() {
             self.set_barrier(orders.revision).await?;
         }
+        ensure!(!self.shared.details.borrow().is_stuck, "the disk is full or hangs, and no in-sync copy can take over");
         self.survey(orders).await?;
         let is_past_barrier = self.leadership()?.barrier.is_some_and(|it| acknowledger >= Some(it.position));
         Ok(if member.is_none() || is_past_barrier { STEADY } else { SOON })
@@ -159,11 +166,24 @@ impl Mariadb {
         Ok(())
     }
 
+    /// After `RESET MASTER`, the old server ID would repeat GTIDs. The replicas find that they have diverged, and are cloned.
+    async fn restart_history(&mut self) -> Result<()> {
+        log("the binary log was reset, so every replica needs a new clone");
+        let link = self.link()?;
+        link.kill(Session::is_replica).await?;
+        let server_id = take_primary_id(link).await?;
+        self.leadership()?.server_id = server_id;
+        let binlog = Binlog::open(self.link()?).await?;
+        let leadership = self.leadership()?;
+        (leadership.binlog, leadership.barrier) = (binlog, None);
+        Ok(())
+    }
+
     /// Reports the positions. Returns the member's, if it is connected through the account that acknowledges.
     async fn record(&mut self, orders: &Orders, status: &SemiSync) -> Result<Option<u64>> {
         let copies = self.guidance().map_or_default(|guidance| guidance.other_copies.clone());
         let leadership = self.leadership()?;
-        let current = leadership.binlog.end().ok_or_else(binlog_was_reset)?;
+        let current = leadership.binlog.end().context(BINLOG_RESET)?;
         let mut replicas = leadership.followers.ask(&copies, &accounts::password(orders)).await;
         replicas.retain(|_, replica| replica.is_connected && replica.primary_id == leadership.server_id);
         let mut locate = |(id, replica): (&CopyId, &ReplicaStatus)| {
@@ -196,7 +216,7 @@ impl Mariadb {
     async fn set_barrier(&mut self, revision: LogIndex) -> Result<()> {
         self.link()?.execute("SET GLOBAL rpl_semi_sync_master_enabled = ON").await?;
         let leadership = self.leadership()?;
-        let barrier = Barrier { revision, position: leadership.binlog.end().ok_or_else(binlog_was_reset)? };
+        let barrier = Barrier { revision, position: leadership.binlog.end().context(BINLOG_RESET)? };
         (leadership.is_waiting, leadership.barrier) = (true, Some(barrier));
         self.shared.observe(|seen| seen.barrier = Some(barrier));
         Ok(())
@@ -204,10 +224,11 @@ impl Mariadb {
 
     /// The server does not tell which connections acknowledge, so all outside replicas are disconnected if one of them does.
     async fn disconnect_outsiders(&mut self) -> Result<()> {
+        let member = self.leadership()?.member.map_or_default(accounts::acknowledger);
         let link = self.link()?;
-        let own = link.sessions("command = 'Binlog Dump' AND user RLIKE '^pkgctl_sync_'").await?;
+        let own = link.sessions(|it| it.is_replica() && it.user == member).await?;
         if SemiSync::read(link).await?.clients > own.len() as u64
-            && !link.kill(&format!("command = 'Binlog Dump' AND NOT {IS_OWN}")).await?.is_empty()
+            && !link.kill(|it| it.is_replica() && it.user != member && it.user != accounts::REPLICA).await?.is_empty()
         {
             let leadership = self.leadership()?;
             (leadership.outsider_seen, leadership.surveyed) = (Some(boot_now()), None);
@@ -225,10 +246,13 @@ impl Mariadb {
         };
         let port = self.database.clone_port;
         let leadership = self.leadership()?;
-        leadership.clones.take_if(|service| service.donor != donor);
-        if leadership.clones.is_none() {
-            let service = Service::start(port, donor).with_context(|| format!("cannot listen on clone_port {port}"));
-            leadership.clones = Some(service?);
+        match &leadership.clones {
+            Some(service) => drop(service.donor.replace(donor)),
+            None => {
+                let service =
+                    Service::start(port, donor).with_context(|| format!("cannot listen on clone_port {port}"));
+                leadership.clones = Some(service?);
+            }
         }
         if leadership.surveyed.is_some_and(|at| boot_now() < at + SURVEY_EVERY) {
             return Ok(());
@@ -248,11 +272,6 @@ impl Mariadb {
         warnings.extend(events::unknown(&events::read(link).await?));
         self.shared.details.borrow_mut().warnings = warnings;
         self.report_protected_data();
-        ensure!(!self.shared.details.borrow().is_stuck, "the disk is full or hangs, and no in-sync copy can take over");
         Ok(())
     }
-}
-
-fn binlog_was_reset() -> Fatal {
-    Fatal("the binary log of the primary was reset or deleted".to_owned())
 }

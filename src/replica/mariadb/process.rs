@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
@@ -13,10 +14,13 @@ use super::options::{Options, program};
 use super::sql::Link;
 use super::standby::Standby;
 use super::{Mariadb, random};
+use crate::engine::BootTime;
 use crate::engine::replication::Role;
-use crate::replica::driver::Fatal;
+use crate::host::clock::boot_now;
+use crate::replica::driver::{Fatal, log};
 
 const INIT_FILE: &str = "init.sql";
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct Server {
     process: Child,
@@ -25,6 +29,9 @@ pub(super) struct Server {
     pub password: String,
     /// The accounts that it is known to have.
     accounts: Option<Accounts>,
+    /// The rows of those accounts.
+    account_rows: Vec<String>,
+    checked: Option<BootTime>,
     /// It has accepted a connection.
     pub is_ready: bool,
     pub is_stopping: bool,
@@ -64,6 +71,8 @@ impl Mariadb {
             link: Link::local(&self.options.socket, ADMINISTRATOR, Some(&password)),
             password,
             accounts: None,
+            account_rows: Vec::new(),
+            checked: None,
             is_ready: false,
             is_stopping: false,
         });
@@ -131,7 +140,29 @@ impl Server {
         self.accounts.take_if(|known| *known != wanted);
         if self.accounts.is_none() {
             wanted.apply(&mut self.link).await.context("cannot set up the replication accounts")?;
+            self.account_rows = accounts::rows(&mut self.link).await?;
             self.accounts = Some(wanted);
+        }
+        Ok(())
+    }
+
+    /// Undoes what `SET GLOBAL`, or the restore of a dump, has done to pkgctl's settings and accounts.
+    pub(super) async fn undo_changes(&mut self, role: Role) -> Result<()> {
+        if self.checked.is_some_and(|at| boot_now() < at + CHECK_EVERY) {
+            return Ok(());
+        }
+        self.checked = Some(boot_now());
+        let read_only = (role == Role::Replica).then_some("read_only");
+        for name in ["sync_binlog", "innodb_flush_log_at_trx_commit", "gtid_strict_mode"].into_iter().chain(read_only) {
+            if self.link.one(&format!("SELECT @@global.{name} <> 1")).await? {
+                self.link.execute(&format!("SET GLOBAL {name} = 1")).await?;
+                log(&format!("{name} was changed outside pkgctl, and is 1 again"));
+            }
+        }
+        if self.accounts.is_some() && accounts::rows(&mut self.link).await? != self.account_rows {
+            self.link.execute(&accounts::administrator(&self.password)).await?;
+            self.doubt_accounts();
+            log("pkgctl's accounts were changed, and are set up again");
         }
         Ok(())
     }

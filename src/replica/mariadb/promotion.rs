@@ -7,27 +7,24 @@ use nix::sys::signal::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::Mariadb;
-use super::accounts::IS_OWN;
 use super::gtid::{Gtids, new_primary_id};
 use super::primary::Leadership;
 use super::source::{ReplicaStatus, STOP_LIMIT};
-use super::sql::Link;
+use super::sql::{Link, Session, error_code};
 use crate::engine::replication::{Binding, Positions, Role};
 use crate::replica::driver::{STEADY, log};
 
 /// After this time, a primary whose clients' transactions have not ended is killed.
 const DEMOTION_LIMIT: Duration = Duration::from_secs(10);
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const POLL: Duration = Duration::from_millis(2);
-
-/// Matches the sessions of clients and scheduled events in the process list.
-fn clients() -> String {
-    format!("user <> 'system user' AND command NOT IN ('Binlog Dump', 'Daemon') AND NOT {IS_OWN}")
-}
 
 impl Mariadb {
     /// Reports the binding once the copy has applied everything that it has acknowledged, and can acknowledge no more (R12).
     pub(super) async fn candidate_pass(&mut self, binding: Binding) -> Result<Duration> {
         self.give_up_source();
+        // A backup or a reader may hold locks that the SQL thread needs.
+        self.link()?.kill(Session::is_client).await?;
         if self.note.is_acknowledging && !self.apply_relay_log().await? {
             self.set_activity(Some("applying the relay log".to_owned()));
             return Ok(Duration::ZERO);
@@ -69,12 +66,9 @@ impl Mariadb {
     pub(super) async fn become_primary(&mut self) -> Result<()> {
         ensure!(!self.note.is_acknowledging, "the relay log has not been applied");
         self.change_note(|note| (note.was_primary, note.failure) = (true, None))?;
-        let id = new_primary_id()?;
         let runs_events = self.options.is_on("event_scheduler");
         let link = self.link()?;
-        link.execute(&format!("SET GLOBAL server_id = {id}")).await?;
-        // A session keeps the server ID with which it began.
-        link.kill(&clients()).await?;
+        let id = take_primary_id(link).await?;
         let leadership = Leadership::begin(link, id).await?;
         link.execute("SET GLOBAL read_only = OFF").await?;
         if runs_events {
@@ -110,18 +104,32 @@ impl Mariadb {
             link.execute("SET GLOBAL event_scheduler = OFF").await?;
         }
         // `read_only` waits for running statements.
-        link.kill(&clients()).await?;
-        link.rows_within("SET GLOBAL read_only = ON", DEMOTION_LIMIT).await?;
+        loop {
+            link.kill(Session::is_client).await?;
+            match link.execute("SET GLOBAL read_only = ON").await {
+                Err(error) if error_code(&error) == Some(LOCK_WAIT_TIMEOUT) => {}
+                result => break result?,
+            }
+        }
         link.execute(&format!("SET GLOBAL server_id = {replica_id}")).await?;
-        let former = link.kill(&clients()).await?;
-        while link.sessions(&clients()).await?.iter().any(|id| former.contains(id)) {
+        let former = link.kill(Session::is_client).await?;
+        while link.sessions(Session::is_client).await?.iter().any(|id| former.contains(id)) {
             sleep(POLL).await;
         }
         link.execute("SET GLOBAL rpl_semi_sync_master_enabled = OFF").await
     }
 }
 
+/// Begins a new history of GTIDs, and returns its server ID.
+pub(super) async fn take_primary_id(link: &mut Link) -> Result<u32> {
+    let id = new_primary_id()?;
+    link.execute(&format!("SET GLOBAL server_id = {id}")).await?;
+    // A session keeps the server ID with which it began.
+    link.kill(Session::is_client).await?;
+    Ok(id)
+}
+
 /// `STOP SLAVE IO_THREAD` would wait for a connection to the primary, which may be down. This closes the socket at once.
 async fn stop_receiver(link: &mut Link) -> Result<()> {
-    link.kill("command = 'Slave_IO'").await.map(drop)
+    link.kill(Session::is_receiver).await.map(drop)
 }

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
+use itertools::Itertools;
 use tokio::process::Command;
 
 use super::clone::Download;
@@ -105,13 +106,17 @@ impl Mariadb {
         ensure!(unpacker.wait().await?.success(), "mbstream has failed; see `pkgctl logs`");
         self.set_activity(Some(format!("preparing the clone of {}", upstream.node)));
         let mut command = Command::from(program("mariadb-backup"));
-        command.args(["--no-defaults", "--prepare"]).arg(format!("--target-dir={}", staging.display()));
+        // That file has the page size and the settings for encryption.
+        command.arg(format!("--defaults-file={}", staging.join("backup-my.cnf").display()));
+        command.arg("--prepare").arg(format!("--target-dir={}", staging.display()));
         tool::run_reporting(&mut command, |_| ()).await?.output()?;
         let directory = File::open(staging)?;
         tokio::task::spawn_blocking(move || nix::unistd::syncfs(directory)).await??;
         let record = POSITION_FILES.iter().find_map(|name| fs::read_to_string(staging.join(name)).ok());
-        // The GTIDs follow the file and the offset. A primary without any transaction has none.
-        record.context("the clone has no position")?.splitn(3, '\t').nth(2).unwrap_or_default().parse()
+        let record = record.unwrap_or_default();
+        let (file, offset) = record.split_whitespace().next_tuple().context("the clone has no position")?;
+        // The GTIDs in that file are `gtid_current_pos`, which can stem from the primary's time as a replica.
+        self.primary_position_at(orders, file, offset.parse()?).await
     }
 
     /// Empties the data directory, and returns where its contents are. It never yields, so no cancellation can split them.

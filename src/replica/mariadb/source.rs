@@ -21,6 +21,8 @@ pub(super) const STOP_LIMIT: Duration = Duration::from_secs(3600);
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
 /// A copy joins once it has received a position of the primary that is not older than this.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(1);
+/// The size of a statement says nothing about its duration, and a switchover would have to wait for it.
+const STUCK_AFTER: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const COPY_EVENTS_EVERY: Duration = Duration::from_secs(1);
 /// The primary cannot send its binary log from the requested position.
@@ -34,6 +36,13 @@ pub(super) struct Source {
     address: SocketAddr,
     user: String,
     password: String,
+}
+
+impl Source {
+    /// A new password is needed only for the next connection, and setting it would discard the relay log.
+    fn serves_as(&self, wanted: &Self, status: &ReplicaStatus) -> bool {
+        self == wanted || (status.is_connected && *wanted == Self { password: wanted.password.clone(), ..self.clone() })
+    }
 }
 
 /// The result of `SHOW SLAVE STATUS`.
@@ -107,6 +116,17 @@ impl Mariadb {
         self.note_unreachable(source.address, &why).map(|()| false)
     }
 
+    /// The GTIDs at an offset in the primary's binary log, which the server has to read up to there.
+    pub(super) async fn primary_position_at(&mut self, orders: &Orders, file: &str, offset: u64) -> Result<Gtids> {
+        let source = self.wanted_source(orders).context("there is no primary")?;
+        let query = format!("SELECT BINLOG_GTID_POS({}, {offset}) AS position", literal(file));
+        // The session has been idle during the clone.
+        self.standby.upstream = None;
+        let row = self.upstream_link(&source).rows_within(&query, STOP_LIMIT).await?.pop();
+        let position = row.and_then(|row| column::<String>(&row, "position").ok());
+        position.with_context(|| format!("the primary has purged {file}"))?.parse()
+    }
+
     fn note_unreachable(&mut self, address: SocketAddr, why: &str) -> Result<()> {
         let since = *self.standby.unreachable_since.get_or_insert(boot_now());
         ensure!(boot_now() < since + UNREACHABLE_AFTER, "cannot replicate from {address}: {why}");
@@ -120,7 +140,9 @@ impl Mariadb {
         };
         self.standby.verdict.take_if(|(claim, _)| *claim != source.claim);
         let pause = match ReplicaStatus::read(self.link()?).await? {
-            Some(status) if self.standby.source.as_ref() == Some(&source) => self.watch(&source, &status).await,
+            Some(status) if self.standby.source.as_ref().is_some_and(|it| it.serves_as(&source, &status)) => {
+                self.watch(&source, &status).await
+            }
             Some(_) | None => self.connect(orders, &source).await,
         };
         let is_following = self.standby.is_caught_up
@@ -229,7 +251,9 @@ impl Mariadb {
             return Ok(SOON);
         }
         self.standby.received.clone_from(&status.received);
-        self.set_stuck(!status.is_applier_running);
+        self.standby.progress.take_if(|(position, _)| *position != applied || applied.has_reached(&status.received));
+        let since = self.standby.progress.get_or_insert((applied, boot_now())).1;
+        self.set_stuck(!status.is_applier_running || since + STUCK_AFTER <= boot_now());
         ensure!(status.is_applier_running, "the SQL thread is stopped; run START SLAVE SQL_THREAD on this copy");
         if !status.is_connected {
             // Error 0 means that it is connecting for the first time.

@@ -9,18 +9,43 @@ use mysql_async::prelude::{FromRow, FromValue, Queryable};
 use mysql_async::{Conn, Opts, OptsBuilder, Row, Value};
 use tokio::time::timeout;
 
+use super::accounts;
 use super::gtid::Gtids;
 
 /// The limit of a statement that waits for nothing.
 pub(super) const QUICK: Duration = Duration::from_secs(3);
 
-/// The controller's statements have passwords and must not be replicated. The rest undoes the administrator's defaults.
+/// The controller's statements have passwords and must not be replicated. One that waits for a lock must not take
+/// effect after [`QUICK`]. The rest undoes the administrator's defaults.
 const OWN_SESSION: &str = "SET sql_log_bin = 0, sql_log_off = 1, slow_query_log = 0, sql_mode = '', autocommit = 1, \
-                           max_statement_time = 0, sql_select_limit = 18446744073709551615";
+                           lock_wait_timeout = 2, max_statement_time = 0, sql_select_limit = 18446744073709551615";
 
 pub(super) struct Link {
     options: Opts,
     connection: Option<Conn>,
+}
+
+/// A row of the process list.
+pub(super) struct Session {
+    pub user: String,
+    command: String,
+}
+
+impl Session {
+    /// It belongs to a client or a scheduled event.
+    pub(super) fn is_client(&self) -> bool {
+        self.user != "system user" && self.command != "Daemon" && !self.is_replica() && !accounts::is_own(&self.user)
+    }
+
+    /// It sends the binary log to a replica.
+    pub(super) fn is_replica(&self) -> bool {
+        self.command == "Binlog Dump"
+    }
+
+    /// It receives the primary's binary log.
+    pub(super) fn is_receiver(&self) -> bool {
+        self.command == "Slave_IO"
+    }
 }
 
 impl Link {
@@ -75,16 +100,21 @@ impl Link {
         self.one::<String>(&format!("SELECT @@global.{variable}")).await?.parse()
     }
 
-    /// The IDs of the other sessions that match a condition on the process list.
-    pub(super) async fn sessions(&mut self, condition: &str) -> Result<Vec<u64>> {
-        self.all(&format!("SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND {condition}"))
-            .await
+    /// The IDs of the matching sessions. `information_schema.processlist` would need space for a temporary table.
+    pub(super) async fn sessions(&mut self, matches: impl Fn(&Session) -> bool) -> Result<Vec<u64>> {
+        let mut ids = Vec::new();
+        for row in self.all("SHOW PROCESSLIST").await? {
+            if matches(&Session { user: column(&row, "User")?, command: column(&row, "Command")? }) {
+                ids.push(column(&row, "Id")?);
+            }
+        }
+        Ok(ids)
     }
 
     /// Closes the sockets of these sessions, which then end by themselves. Returns their IDs.
-    pub(super) async fn kill(&mut self, condition: &str) -> Result<Vec<u64>> {
+    pub(super) async fn kill(&mut self, matches: impl Fn(&Session) -> bool) -> Result<Vec<u64>> {
         const NO_SUCH_THREAD: u16 = 1094;
-        let sessions = self.sessions(condition).await?;
+        let sessions = self.sessions(matches).await?;
         for id in &sessions {
             match self.execute(&format!("KILL CONNECTION {id}")).await {
                 Err(error) if error_code(&error) != Some(NO_SUCH_THREAD) => return Err(error),
@@ -95,7 +125,7 @@ impl Link {
     }
 }
 
-fn error_code(error: &anyhow::Error) -> Option<u16> {
+pub(super) fn error_code(error: &anyhow::Error) -> Option<u16> {
     Some(error.downcast_ref::<mysql_async::ServerError>()?.code)
 }
 

@@ -35,6 +35,8 @@ pub(super) struct Standby {
     /// The primary's position that the copy must receive before it joins, and when that was read.
     pub target: Option<(Gtids, BootTime)>,
     pub is_caught_up: bool,
+    /// The applied position, and since when more has been waiting.
+    pub progress: Option<(Gtids, BootTime)>,
     /// How often in a row the primary has refused to send its binary log.
     pub refusals: u32,
     /// Why the copy cannot follow the primary of a claim.
@@ -84,6 +86,7 @@ impl Mariadb {
         match candidacy {
             Some(binding) => self.candidate_pass(binding).await,
             None => {
+                self.server()?.undo_changes(Role::Replica).await?;
                 self.server()?.ensure_accounts(Accounts::of(orders, None)).await?;
                 self.follow(orders).await
             }
@@ -119,8 +122,8 @@ impl Mariadb {
         });
         ensure!(
             !is_in_use,
-            "a MariaDB server that pkgctl did not start is using {} and has to stop first; stop it with `mariadb-admin \
-             shutdown`",
+            "a MariaDB server that pkgctl did not start is using {} and has to stop first; unless mariadb.service runs \
+             it, stop it with `mariadb-admin shutdown`",
             self.directory.data.display()
         );
         Ok(())

@@ -88,8 +88,21 @@ fn a_pair_takes_over_and_its_survivor_commits_alone() {
     database.until_replicated();
     database.bench.lab.power_off("n2").unwrap();
     database.bench.until("n1 has lost quorum", || database.ctl("status").1.contains("fence confirm"));
-    expect(database.ctl("fence confirm n2 --yes-i-know"), 0, "");
+    expect(database.ctl("fence confirm n2 --yes-i-know n2"), 0, "");
     assert_eq!(database.assert_nothing_lost(), "n1");
     database.bench.lab.power_on("n2").unwrap();
     database.until_replicated();
+}
+
+#[lab]
+fn a_lock_on_the_replica_refuses_a_move_and_does_not_delay_a_failover() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| database.try_sql("n2", "LOCK TABLES app.writes READ; DO SLEEP(3600)"));
+        database.bench.until("n2 is stuck", || database.copy("n2")["stuck"] == true);
+        expect(database.ctl("move testpkg1"), 4, "stuck");
+        database.bench.lab.power_off("n1").unwrap();
+        assert_eq!(database.assert_nothing_lost(), "n2");
+        assert!(reader.join().unwrap().unwrap_err().contains("Lost connection"));
+    });
 }

@@ -76,7 +76,7 @@ impl Database {
     pub fn configure(&self, node: &str, lines: &str) {
         let text = format!(
             "[mysqld]\ndatadir = {DATA}\nsocket = {SOCKET}\npid-file = /run/mysqld/mysqld.pid\nbind-address = 127.0.0.1\n\
-             skip-name-resolve\ninnodb_log_file_size = 8M\ninnodb_buffer_pool_size = 32M\n{lines}\n"
+             skip-name-resolve\ntmpdir = /run/mysqld\ninnodb_log_file_size = 8M\ninnodb_buffer_pool_size = 32M\n{lines}\n"
         );
         fs::write(self.bench.lab.place(node).disk.join("db/my.cnf"), text).unwrap();
     }

@@ -80,3 +80,26 @@ fn a_replica_whose_binary_logs_were_purged_is_cloned() {
     assert_eq!(database.log("n2").matches("cloned n1").count(), 2);
     database.bench.until("the outdated data is deleted", || former_directories(database, "n2") == 0);
 }
+
+#[lab]
+fn settings_accounts_and_the_binary_log_are_repaired_after_an_administrators_changes() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    database.sql("n1", "SET sql_log_bin = 0, GLOBAL sync_binlog = 0; DELETE FROM mysql.global_priv WHERE user LIKE 'pkgctl%'; FLUSH PRIVILEGES");
+    database.sql("n2", "SET GLOBAL read_only = OFF");
+    let state =
+        "SELECT @@sync_binlog, @@read_only + 0, COUNT(DISTINCT user) FROM mysql.global_priv WHERE user LIKE 'pkgctl%'";
+    for (node, wanted) in [("n1", "1\t0\t3"), ("n2", "1\t1\t2")] {
+        database.bench.until_observed("the changes are undone", || database.sql(node, state), |it| it == wanted);
+    }
+    database.until_replicated();
+    database.operate("move testpkg1");
+    assert_eq!(database.until_replicated(), "n2");
+
+    // The primary's position as a replica is now ahead of its binary log.
+    database.sql("n2", "RESET MASTER");
+    database.bench.until("n1 is cloned", || former_directories(database, "n1") > 0);
+    database.until_replicated();
+    database.operate("move testpkg1");
+    assert_eq!(database.assert_nothing_lost(), "n1");
+    assert_eq!(former_directories(database, "n1"), 1);
+}
