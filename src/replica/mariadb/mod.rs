@@ -106,7 +106,7 @@ impl Mariadb {
             directory,
         };
         // Otherwise the first report would withdraw them.
-        driver.report_protected_data();
+        driver.report_kept_commits();
         Ok(driver)
     }
 
@@ -129,12 +129,12 @@ impl Mariadb {
         if note != self.note {
             self.directory.write_note(&note)?;
             self.note = note;
-            self.report_protected_data();
+            self.report_kept_commits();
         }
         Ok(())
     }
 
-    fn report_protected_data(&self) {
+    fn report_kept_commits(&self) {
         let mut details = self.shared.details.borrow_mut();
         details.has_outside_writes = self.note.has_local_writes;
         details.kept = self.directory.kept();

@@ -271,7 +271,7 @@ impl Mariadb {
         }
         warnings.extend(events::unknown(&events::read(link).await?));
         self.shared.details.borrow_mut().warnings = warnings;
-        self.report_protected_data();
+        self.report_kept_commits();
         Ok(())
     }
 }

@@ -154,7 +154,7 @@ impl Server {
         self.checked = Some(boot_now());
         let read_only = (role == Role::Replica).then_some("read_only");
         for name in ["sync_binlog", "innodb_flush_log_at_trx_commit", "gtid_strict_mode"].into_iter().chain(read_only) {
-            if self.link.one(&format!("SELECT @@global.{name} <> 1")).await? {
+            if self.link.one(&format!("SELECT CONCAT(@@global.{name}) NOT IN ('1', 'ON')")).await? {
                 self.link.execute(&format!("SET GLOBAL {name} = 1")).await?;
                 log(&format!("{name} was changed outside pkgctl, and is 1 again"));
             }

@@ -66,7 +66,7 @@ impl Mariadb {
         self.directory.write_note(&self.note)?;
         self.directory.write_marker(dataset, rebuild.index)?;
         self.standby = Standby::default();
-        self.report_protected_data();
+        self.report_kept_commits();
         log(&format!("cloned {}", upstream.node));
         match former {
             Some(former) if verdict == Some(Verdict::Behind) && !rebuild.replace => {

@@ -63,7 +63,7 @@ impl Mariadb {
         }
         if self.server.is_none() {
             self.note = self.directory.note();
-            self.report_protected_data();
+            self.report_kept_commits();
             self.forget_relay_log()?;
         }
         let (content, rebuilt) = self.inspect()?;

@@ -159,6 +159,7 @@ impl Database {
             on(&self.bench, CLIENT, &format!("mount -o loop {image} /run/{node}"));
             self.bench.lab.power_off(node).unwrap();
             self.bench.lab.power_on(node).unwrap();
+            self.bench.agent_up(node);
             self.bench.wait_for_all_nodes();
         }
     }
