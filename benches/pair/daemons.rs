@@ -1,4 +1,6 @@
-//! Runs Corosync and Pacemaker on the nodes of a lab. Shared with the benchmark `scale`.
+//! Runs Corosync and Pacemaker on the nodes of a lab. Shared with the benchmarks `mariadb` and `scale`.
+
+#![allow(dead_code, reason = "each benchmark uses a part")]
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -39,4 +41,13 @@ pub fn command(place: &LabNode) -> Vec<String> {
 /// Limits the polling rate, because each poll costs the node CPU time.
 pub fn paced<T>(poll: impl FnMut() -> Option<T>) -> impl FnMut() -> Option<T> {
     test_support::paced(POLL_EVERY, poll)
+}
+
+/// A set of `name=value` options in the CIB.
+pub fn attributes(kind: &str, id: &str, options: &[&str]) -> String {
+    let mut text = format!("<{kind}_attributes id='{id}-{kind}'>");
+    for (name, value) in options.iter().filter_map(|option| option.split_once('=')) {
+        text += &format!("<nvpair id='{id}-{name}' name='{name}' value='{value}'/>");
+    }
+    text + &format!("</{kind}_attributes>")
 }

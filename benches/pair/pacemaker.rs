@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use pkgctl::lab::{Lab, LabNode};
 
+use crate::daemons::attributes;
 use crate::{Manager, NODES, bmc, daemons, retry, run, service};
 
 pub struct Pacemaker;
@@ -64,12 +65,4 @@ fn resources(lab: &Lab) -> String {
 
 fn primitive(id: &str, agent: &str, options: &[&str]) -> String {
     format!("<primitive id='{id}' {agent}>{}</primitive>", attributes("instance", id, options))
-}
-
-fn attributes(kind: &str, id: &str, options: &[&str]) -> String {
-    let mut text = format!("<{kind}_attributes id='{id}-{kind}'>");
-    for (name, value) in options.iter().filter_map(|option| option.split_once('=')) {
-        text += &format!("<nvpair id='{id}-{name}' name='{name}' value='{value}'/>");
-    }
-    text + &format!("</{kind}_attributes>")
 }

@@ -1,7 +1,8 @@
 //! What runs for each section of the page. No section passes `--check`, so a missed speed target fails nothing.
 
 use crate::software::{
-    COROSYNC, ETCD, FENCE_AGENT, HAPROXY, IPMITOOL, KEEPALIVED, PACEMAKER, PATRONI, POSTGRESQL, PYGHMI, REDIS, Software,
+    COROSYNC, ETCD, FENCE_AGENT, HAPROXY, IPMITOOL, KEEPALIVED, MARIADB, PACEMAKER, PATRONI, POSTGRESQL, PYGHMI, REDIS,
+    Software,
 };
 
 pub struct Section {
@@ -82,6 +83,16 @@ pub const SECTIONS: &[Section] = &[
         peers: &[PATRONI, ETCD],
         // The benchmark leaves Patroni out by itself.
         alone: "",
+    },
+    Section {
+        name: "mariadb",
+        program: "mariadb",
+        options: "",
+        full: "--runs 3 --turns 10",
+        quick: "--runs 1 --turns 1",
+        needs: &[MARIADB],
+        peers: &[PACEMAKER, COROSYNC],
+        alone: "--only pkgctl",
     },
     Section {
         name: "redis",

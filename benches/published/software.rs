@@ -33,6 +33,8 @@ pub const PATRONI: Software = Software {
     name: "Patroni",
     version: concat!("\"$(dirname '", env!("CARGO_TARGET_TMPDIR"), "')/patroni/bin/patroni\" --version"),
 };
+pub const MARIADB: Software =
+    Software { name: "MariaDB", version: "command -v mariadb-backup >/dev/null && /usr/sbin/mariadbd --version" };
 pub const REDIS: Software = Software { name: "Redis and Sentinel", version: "redis-server --version" };
 pub const ETCD: Software = Software { name: "etcd", version: "command -v etcdctl >/dev/null && etcd --version" };
 

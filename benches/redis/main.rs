@@ -9,6 +9,8 @@
 mod client;
 mod fault;
 mod manager;
+#[path = "../shared/nodes.rs"]
+mod nodes;
 mod ours;
 #[path = "../shared/figures.rs"]
 mod published;

@@ -1,11 +1,11 @@
 //! The cluster interface that faults use, and the servers that both managers run.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use pkgctl::lab::{Lab, LabNode, wait_until};
-use test_support::paced;
+use pkgctl::lab::{Lab, LabNode};
+
+pub use crate::nodes::{retry, run, write_file};
 
 pub const PRIMARY: &str = "n1";
 pub const REPLICA: &str = "n2";
@@ -16,9 +16,6 @@ pub const PORT: u16 = 6379;
 /// Each node has its own `/run`.
 pub const CONFIG: &str = "/run/redis/redis.conf";
 const SETTINGS: &str = "bind 0.0.0.0\nprotected-mode no\ndir /run/redis\nsave \"\"\nrepl-diskless-sync-delay 0\n";
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Conditions start programs, so faster polling would disturb what is measured.
-const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// A failover manager under test.
 pub trait Manager: 'static {
@@ -42,10 +39,6 @@ pub fn configure(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-pub fn write_file(lab: &Lab, node: &str, path: &str, text: &str) -> Result<()> {
-    run(lab, node, &["sh", "-c", r#"umask 022 && printf %s "$1" >"$0""#, path, text]).map(drop)
-}
-
 /// Sends a command to the replica's server from its own node, which also works during a partition.
 pub fn ask_replica(lab: &Lab, command: &[&str]) -> Result<String> {
     run(lab, REPLICA, &[&["redis-cli"], command].concat())
@@ -58,16 +51,4 @@ pub fn until_replica_reports(lab: &Lab, line: &str) -> Result<()> {
         ensure!(report.contains(line), "{REPLICA} does not report {line}:\n{report}");
         Ok(())
     })
-}
-
-/// Runs a command on a node and returns its standard output.
-pub fn run(lab: &Lab, node: &str, words: &[&str]) -> Result<String> {
-    let output = lab.run_in(node, words, PATIENCE)?;
-    ensure!(output.success(), "`{}` failed on {node}: {}{}", words.join(" "), output.stdout, output.stderr);
-    Ok(output.stdout)
-}
-
-/// Repeats `attempt` until it succeeds. After the timeout, a last attempt provides the error.
-pub fn retry<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
-    wait_until(PATIENCE, paced(POLL_EVERY, || attempt().ok())).map_or_else(&attempt, Ok)
 }

@@ -7,7 +7,8 @@ use anyhow::{Result, ensure};
 use pkgctl::lab::{Lab, LabNode, floating_address};
 use test_support::ClusterBuilder;
 
-use crate::manager::{CONFIG, Manager, PORT, PRIMARY, REPLICA, VOTER, retry, run, until_replica_reports};
+use crate::manager::{CONFIG, Manager, PORT, PRIMARY, REPLICA, VOTER, retry, until_replica_reports};
+use crate::nodes::{Agents, agent, pkgctl};
 
 pub struct Pkgctl;
 
@@ -15,7 +16,7 @@ impl Manager for Pkgctl {
     const NAME: &str = "pkgctl";
 
     fn command(place: &LabNode) -> Vec<String> {
-        command_line(place, &["agent", "--name", &place.name, "--listen", &format!("{}:7420", place.address)])
+        agent(place)
     }
 
     fn set_up(lab: &Lab) -> Result<SocketAddr> {
@@ -47,32 +48,4 @@ impl Manager for Pkgctl {
     fn switch_over(lab: &Lab) -> Result<()> {
         pkgctl(lab, VOTER, &["move", "redis"]).map(drop)
     }
-}
-
-/// The agents of a lab.
-struct Agents<'a>(&'a Lab);
-
-impl ClusterBuilder for Agents<'_> {
-    type Error = anyhow::Error;
-
-    fn founder(&self) -> &str {
-        PRIMARY
-    }
-
-    fn run_pkgctl(&self, node: &str, words: &[&str]) -> Result<String> {
-        pkgctl(self.0, node, words)
-    }
-
-    fn wait_for_agent(&self, node: &str) -> Result<()> {
-        retry(|| pkgctl(self.0, node, &["status"])).map(drop)
-    }
-}
-
-fn command_line(place: &LabNode, words: &[&str]) -> Vec<String> {
-    let prefix = [place.binary.display().to_string(), "--root".to_owned(), place.disk.display().to_string()];
-    prefix.into_iter().chain(words.iter().map(ToString::to_string)).collect()
-}
-
-fn pkgctl(lab: &Lab, node: &str, words: &[&str]) -> Result<String> {
-    run(lab, node, &command_line(lab.place(node), words).iter().map(String::as_str).collect::<Vec<_>>())
 }

@@ -2,7 +2,6 @@
 
 mod failover;
 mod fixture;
-mod measurement;
 mod operations;
 mod repairs;
 mod soak;

@@ -47,10 +47,6 @@ impl Writer {
         Self { record, thread: Some(thread) }
     }
 
-    pub fn stop(&self) {
-        self.record.is_stopped.store(true, Ordering::Relaxed);
-    }
-
     pub fn acknowledged(&self) -> Vec<u64> {
         self.record.acknowledged.lock().unwrap().keys().copied().collect()
     }
@@ -92,7 +88,7 @@ impl Record {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.stop();
+        self.record.is_stopped.store(true, Ordering::Relaxed);
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
