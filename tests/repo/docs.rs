@@ -13,6 +13,7 @@ use pkgctl::package::{Millis, Package, constraints};
 
 const DEPENDENCIES: &str = include_str!("../../docs/internals/dependencies.md");
 const PACKAGE_FILE: &str = include_str!("../../docs/reference/package-file.md");
+const RESOURCE_KINDS: &str = include_str!("../../docs/reference/resource-kinds.md");
 const CARGO: &str = include_str!("../../Cargo.toml");
 
 /// The cells of every table row, excluding header rows.
@@ -25,10 +26,10 @@ fn rows(text: &str) -> Vec<Vec<String>> {
     (0..lines.len()).filter(|at| row(*at)).map(|at| cells(lines[at])).collect()
 }
 
-/// A key's row in the package file reference.
+/// A key's row in the reference of the resource kinds.
 fn row_of(key: &str, nth: usize) -> Vec<String> {
-    let mut found = rows(PACKAGE_FILE).into_iter().filter(|row| row[0] == format!("`{key}`"));
-    found.nth(nth).unwrap_or_else(|| panic!("docs/reference/package-file.md has no row for '{key}'"))
+    let mut found = rows(RESOURCE_KINDS).into_iter().filter(|row| row[0] == format!("`{key}`"));
+    found.nth(nth).unwrap_or_else(|| panic!("docs/reference/resource-kinds.md has no row for '{key}'"))
 }
 
 #[test]
@@ -57,9 +58,9 @@ fn documented_package_keys_match_the_parser() {
     let fields = KINDS.iter().flat_map(|kind| kind.fields).chain(check::FIELDS);
     let keys = parse::KEYS.iter().chain(resource::KEYS).copied().chain(fields.map(|field| field.key));
     let known: BTreeSet<String> = keys.map(|key| format!("`{key}`")).collect();
+    let all_rows = [PACKAGE_FILE, RESOURCE_KINDS].into_iter().flat_map(rows);
     // Only the tables of keys have four columns.
-    let documented: BTreeSet<String> =
-        rows(PACKAGE_FILE).into_iter().filter(|row| row.len() == 4).map(|row| row[0].clone()).collect();
+    let documented: BTreeSet<String> = all_rows.filter(|row| row.len() == 4).map(|row| row[0].clone()).collect();
     let (unknown, undocumented): (Vec<_>, Vec<_>) =
         (documented.difference(&known).collect(), known.difference(&documented).collect());
     assert!(
@@ -80,9 +81,9 @@ const SERVICE_ROWS: &str = "\
 
 #[test]
 fn field_tables_match_the_code() {
-    let kinds = KINDS.iter().map(|kind| (format!("`kind = \"{}\"`", kind.word), kind.fields));
+    let kinds = KINDS.iter().map(|kind| (RESOURCE_KINDS, format!("`kind = \"{}\"`", kind.word), kind.fields));
     let mut sharing = vec![];
-    for (title, fields) in kinds.chain([("`check`".to_owned(), check::FIELDS)]) {
+    for (page, title, fields) in kinds.chain([(PACKAGE_FILE, "`check`".to_owned(), check::FIELDS)]) {
         let heading = format!("\n## {title}\n");
         let rows = fields.iter().map(|f| format!("| `{}` | {} | {} | {} |\n", f.key, f.takes, f.default, f.meaning));
         let rows: String = rows.collect();
@@ -91,19 +92,16 @@ fn field_tables_match_the_code() {
         }
         let rows = rows.replace(SERVICE_ROWS, "");
         let table = format!("| key | type | default | meaning |\n|---|---|---|---|\n{rows}");
-        let chapter = PACKAGE_FILE.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
+        let chapter = page.split_once(&heading).and_then(|(_, rest)| rest.split("\n## ").next());
         let is_documented = chapter.is_some_and(|chapter| chapter.contains(&table));
-        assert!(
-            is_documented,
-            "docs/reference/package-file.md has no chapter with the code's fields, which is{heading}\n{table}"
-        );
+        assert!(is_documented, "docs/reference has no chapter with the code's fields, which is{heading}\n{table}");
     }
     let (last, others) = sharing.split_last().unwrap();
     let note = format!(
         "\n{} and {last} also accept `restarts`, `restart_window`, `unfenced`, `validate`, `update_watch` and `compare_files`",
         others.join(", ")
     );
-    assert!(PACKAGE_FILE.contains(&note), "docs/reference/package-file.md lacks:{note}");
+    assert!(RESOURCE_KINDS.contains(&note), "docs/reference/resource-kinds.md lacks:{note}");
 }
 
 #[test]
@@ -119,9 +117,14 @@ fn every_constraint_has_its_row() {
 
 #[test]
 fn every_kind_has_its_row_with_its_timeouts() {
-    let rows = KINDS.iter().map(|kind| format!("| `{}` | {} | `\"{}\"` |\n", kind.word, kind.about, kind.timeout));
+    let rows = KINDS
+        .iter()
+        .map(|kind| format!("| [`{0}`](#kind--{0}) | {1} | `\"{2}\"` |\n", kind.word, kind.about, kind.timeout));
     let table = format!("| kind | what it is | timeouts |\n|---|---|---|\n{}", rows.collect::<String>());
-    assert!(PACKAGE_FILE.contains(&table), "docs/reference/package-file.md differs from the kinds, which are\n{table}");
+    assert!(
+        RESOURCE_KINDS.contains(&table),
+        "docs/reference/resource-kinds.md differs from the kinds, which are\n{table}"
+    );
 }
 
 #[test]

@@ -98,14 +98,14 @@ fn mistakes_are_found_in_every_form_of_block() {
 
 #[test]
 fn every_kind_has_an_example_in_its_section() {
-    let page = &pages()["docs/reference/package-file.md"];
+    let page = &pages()["docs/reference/resource-kinds.md"];
     for kind in KINDS {
         let heading = format!("`kind = \"{}\"`\n", kind.word);
         let section = page.split("\n## ").find(|section| section.starts_with(&heading)).unwrap_or_default();
         let examples = toml_tables(section);
         let mut resources = examples.iter().filter_map(|table| table.get("resource")?.as_array()).flatten();
         let is_shown = resources.any(|resource| resource.get("kind").and_then(toml::Value::as_str) == Some(kind.word));
-        assert!(is_shown, "docs/reference/package-file.md has no example under {heading}");
+        assert!(is_shown, "docs/reference/resource-kinds.md has no example under {heading}");
     }
 }
 

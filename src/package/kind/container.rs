@@ -28,7 +28,7 @@ pub(super) static SCHEMA: Schema = Schema {
             "environment",
             "table of strings or files",
             "empty",
-            "additional environment variables of one line each; see [Secrets](#secrets)",
+            "additional environment variables of one line each; see [Secrets](package-file.md#secrets)",
         ),
         Field::new("options", "list of `--NAME[=VALUE]`", "none", "further options for `podman run`"),
         RESTARTS,

@@ -33,7 +33,7 @@
 //! 4. The previous release cannot decode the kind, so `engine::model::level` accepts it only from the newest level.
 //! 5. Add a proptest strategy to `src/package/parse/properties.rs`, and a failover test like `tests/cluster/resources/control_scripts.rs`.
 //!    `cargo check --lib --tests --keep-going` and unit tests report omissions, except in `prop_oneof!`.
-//! 6. Update package-file.md (`cargo test --test repo docs::` prints the table), guarantees.md, compatibility.md and
+//! 6. Update resource-kinds.md (`cargo test --test repo docs::` prints the table), guarantees.md, compatibility.md and
 //!    the changelog.
 //! 7. Search `docs`, `src/import` and `ocf/not_here.rs` for statements that the feature is unsupported.
 //!

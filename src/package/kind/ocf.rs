@@ -41,7 +41,7 @@ pub static SCHEMA: Schema = Schema {
             "parameters",
             "table",
             "empty",
-            "agent parameters, as listed by `pcs resource describe` or the agent's manual; see [Secrets](#secrets)",
+            "agent parameters, as listed by `pcs resource describe` or the agent's manual; see [Secrets](package-file.md#secrets)",
         ),
         RESTARTS,
         RESTART_WINDOW,

@@ -21,7 +21,7 @@ pub(super) const ENVIRONMENT: Field = Field::new(
     "environment",
     "table of strings or files",
     "empty",
-    "additional environment variables; see [Secrets](#secrets)",
+    "additional environment variables; see [Secrets](package-file.md#secrets)",
 );
 
 /// The keys of the kind.

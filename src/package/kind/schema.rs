@@ -1,4 +1,4 @@
-//! A kind's name and keys, as documented in docs/reference/package-file.md.
+//! A kind's name and keys, as documented in docs/reference/resource-kinds.md.
 
 use std::ops::Range;
 

@@ -121,6 +121,7 @@ const FILES: &[(&str, &[u8])] = files![
     "docs/reference/recovery.md",
     "docs/reference/redis.md",
     "docs/reference/replication.md",
+    "docs/reference/resource-kinds.md",
     "docs/reference/security.md",
     "docs/reference/storage.md",
     "docs/reference/sync.md",
