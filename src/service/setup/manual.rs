@@ -43,6 +43,7 @@ const FILES: &[(&str, &[u8])] = files![
     "docs/guides/change-addresses.md",
     "docs/guides/deploy.md",
     "docs/guides/drbd.md",
+    "docs/guides/every-node.md",
     "docs/guides/fencing.md",
     "docs/guides/from-patroni.md",
     "docs/guides/import.md",
