@@ -112,7 +112,7 @@ pub(crate) fn convert(sources: &[Source], options: &ImportOptions) -> Result<Con
     Ok(imported.finished())
 }
 
-/// An error message, if the line shows that the file must be converted before it can be imported.
+/// An error message, if the line shows that the file must be converted first, or migrated by a guide instead.
 fn unreadable(line: &str, format: Option<Format>) -> Option<&'static str> {
     let code = if format == Some(Format::Keepalived) { keepalived::uncommented(line) } else { line }.trim_start();
     let is_template =
@@ -124,6 +124,12 @@ fn unreadable(line: &str, format: Option<Format>) -> Option<&'static str> {
         }
         None if code.starts_with("Cluster Name:") || code.starts_with("pcs ") => {
             Some("this is pcs syntax: pass the output of `pcs cluster cib`")
+        }
+        None if line.starts_with("scope:") || line.starts_with("restapi:") => {
+            Some("this is Patroni's configuration, which is not imported: follow docs/guides/from-patroni.md")
+        }
+        None if code.starts_with("sentinel ") => {
+            Some("this is Redis Sentinel's configuration, which is not imported: follow docs/guides/redis.md")
         }
         Some(Format::Keepalived | Format::Serviceguard) if is_template() => {
             Some("this is a template: pass the file that it generates")

@@ -23,8 +23,8 @@ pub(crate) fn translate<'d>(primitive: &Primitive<'d>) -> Outcome<'d> {
         ("ocf", "redis") if primitive.provider == "heartbeat" => redis(primitive),
         ("ocf", agent) if NEED_ATTRIBUTES.contains(&agent) => {
             return primitive.omit(
-                "its promotion needs Pacemaker's node attributes: use a script resource with `replication` \
-                     (docs/reference/replication.md)",
+                "its promotion needs Pacemaker's node attributes: use kind = \"mariadb\" for MariaDB, and otherwise a \
+                 script resource with `replication` (docs/reference/replication.md)",
             );
         }
         ("ocf", agent) => {

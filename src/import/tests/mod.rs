@@ -234,6 +234,19 @@ fn unknown_malformed_and_mixed_files_are_rejected() {
 }
 
 #[test]
+fn files_of_patroni_and_sentinel_are_refused_with_their_guides() {
+    for (text, guide) in [
+        ("# Debian\nscope: 15-main\nname: n1\n", "docs/guides/from-patroni.md"),
+        ("name: n1\nrestapi:\n  listen: 10.0.0.11:8008\n", "docs/guides/from-patroni.md"),
+        ("port 26379\nsentinel monitor mymaster 10.0.0.11 6379 2\n", "docs/guides/redis.md"),
+    ] {
+        let source = Source { name: "f".to_owned(), text: text.to_owned() };
+        let refusal = convert(&[source], &ImportOptions::default()).unwrap_err().to_string();
+        assert!(refusal.starts_with("f:2: ") && refusal.contains(guide), "{refusal}");
+    }
+}
+
+#[test]
 fn input_that_must_be_converted_or_exceeds_a_limit_is_refused_with_the_cause() {
     let cib =
         |resources: String| format!("<cib><configuration><resources>{resources}</resources></configuration></cib>");
