@@ -75,3 +75,25 @@ fn only_the_primary_runs_events_and_a_disabled_one_stays_disabled() {
     assert_eq!(database.sql("n1", "SELECT @@event_scheduler"), "OFF");
     assert_eq!(database.sql("n2", "SELECT COUNT(*) FROM app.runs WHERE event = 'never'"), "0");
 }
+
+#[lab]
+fn an_encrypted_database_is_cloned_and_a_new_password_leaves_its_replica_in_sync() {
+    let lines = "plugin_load_add = file_key_management\nfile_key_management_filename = /run/db/keys\n\
+                 innodb_encrypt_tables = ON\ninnodb_encrypt_log = ON";
+    let Some(database) = &Database::cluster("vm", &NODES, PAIR, lines) else { return };
+    for node in PAIR {
+        std::fs::write(database.bench.lab.place(node).disk.join("db/keys"), format!("1;{}\n", "ab".repeat(32)))
+            .unwrap();
+    }
+    database.create();
+    let query = "SELECT DISTINCT authentication_string FROM mysql.user WHERE user = 'pkgctl_replica'";
+    let hash = |node: &str| database.sql(node, query);
+    let before = hash("n1");
+    database.operate("cluster rotate-ca");
+    database.bench.until("both have the new password", || PAIR.iter().all(|node| hash(node) != before));
+    database.until_replicated();
+    assert!(!database.log("n2").contains("lost its relay log"), "{}", database.log("n2"));
+    database.operate("move testpkg1");
+    assert_eq!(database.assert_nothing_lost(), "n2");
+    database.until_replicated();
+}
