@@ -4,6 +4,7 @@
 //! This runs outside the leash, so that it also works for leashes started by an older release, and on a thread of its own,
 //! so that the keeper's loop never walks /proc. The core enforces the timeout regardless of this thread.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -68,21 +69,30 @@ impl Stops {
 fn serve(messages: &Receiver<(u64, Message)>) {
     let mut stops = BTreeMap::new();
     loop {
-        match messages.recv_timeout(if stops.is_empty() { Duration::MAX } else { POLL_INTERVAL }) {
-            Ok((leash, Message::Begin(mut stop, main))) => {
-                stop.deliver(main, stop.signal);
-                stops.insert(leash, stop);
-            }
-            Ok((leash, Message::MainExited)) => {
-                if let Some(stop) = stops.get_mut(&leash) {
-                    (stop.has_main_exited, stop.poll_at) = (true, boot_now());
+        let first = match messages.recv_timeout(if stops.is_empty() { Duration::MAX } else { POLL_INTERVAL }) {
+            Ok(message) => Some(message),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+        // All waiting messages share one pass over /proc, which must begin after the last of them was sent.
+        let waiting: Vec<_> = first.into_iter().chain(messages.try_iter()).collect();
+        let tree = ProcessTree::default();
+        for (leash, message) in waiting {
+            match message {
+                Message::Begin(mut stop, main) => {
+                    stop.deliver(main, stop.signal, &tree);
+                    stops.insert(leash, stop);
+                }
+                Message::MainExited => {
+                    if let Some(stop) = stops.get_mut(&leash) {
+                        (stop.has_main_exited, stop.poll_at) = (true, boot_now());
+                    }
                 }
             }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
         }
         let now = boot_now();
-        stops.retain(|_, stop| now < stop.poll_at || stop.advance(now));
+        let trees = [tree, ProcessTree::default()];
+        stops.retain(|_, stop| now < stop.poll_at || stop.advance(now, &trees));
     }
 }
 
@@ -102,21 +112,22 @@ struct Stop {
 
 impl Stop {
     /// Returns whether the leash still exists.
-    fn advance(&mut self, now: BootTime) -> bool {
+    fn advance(&mut self, now: BootTime, trees: &[ProcessTree; 2]) -> bool {
+        let [tree, _] = trees;
         self.poll_at = now + POLL_INTERVAL;
         self.signalled.retain(|_, process| !process.ended());
         if now >= self.bypass_shells_at {
             for child in std::mem::take(&mut self.behind_shells) {
-                self.pass_on(child);
+                self.pass_on(child, tree);
             }
         }
         if self.has_main_exited {
             // Twice, because one pass over /proc can miss a process that is being reparented.
-            if (0..2).all(|_| child_pids(self.init.pid).is_empty()) {
+            if trees.iter().all(|tree| tree.children(self.init.pid).is_empty()) {
                 let _ = self.init.process.kill();
             } else {
-                for orphan in self.init.children() {
-                    self.pass_on(orphan);
+                for orphan in self.init.children(tree) {
+                    self.pass_on(orphan, tree);
                 }
             }
         }
@@ -124,28 +135,28 @@ impl Stop {
     }
 
     /// A shell starts background jobs with SIGINT and SIGQUIT ignored; those get SIGTERM.
-    fn pass_on(&mut self, member: Member) {
+    fn pass_on(&mut self, member: Member, tree: &ProcessTree) {
         let ignored = status(member.pid, "SigIgn:").and_then(|mask| u64::from_str_radix(&mask, 16).ok());
         let bit = ignored.zip(u32::try_from(self.signal - 1).ok()).and_then(|(mask, bit)| mask.checked_shr(bit));
-        self.deliver(member, if bit.is_some_and(|bit| bit & 1 == 1) { SIGTERM } else { self.signal });
+        self.deliver(member, if bit.is_some_and(|bit| bit & 1 == 1) { SIGTERM } else { self.signal }, tree);
     }
 
-    fn deliver(&mut self, member: Member, signal: i32) {
+    fn deliver(&mut self, member: Member, signal: i32, tree: &ProcessTree) {
         if self.signalled.contains_key(&member.pid) {
             return;
         }
         let executable = member.executable().unwrap_or_default();
         if SHELLS.contains(&executable.as_str()) {
-            self.behind_shells.extend(member.children());
+            self.behind_shells.extend(member.children(tree));
         }
-        let instead = if BYPASSED.contains(&executable.as_str()) { member.children() } else { Vec::new() };
+        let instead = if BYPASSED.contains(&executable.as_str()) { member.children(tree) } else { Vec::new() };
         if instead.is_empty() {
             // It may just have exited.
             let _ = member.process.signal(signal);
         }
         self.signalled.insert(member.pid, member.process);
         for child in instead {
-            self.pass_on(child);
+            self.pass_on(child, tree);
         }
     }
 }
@@ -167,24 +178,38 @@ impl Member {
         Some(path.file_name()?.to_str()?.trim_end_matches(" (deleted)").to_owned())
     }
 
-    fn children(&self) -> Vec<Self> {
+    fn children(&self, tree: &ProcessTree) -> Vec<Self> {
         let open = |pid| Some(Self { pid, process: Process::open(Pid::from_raw(pid)).ok()? });
         // Checked after opening, because either pid may have been reused outside the leash.
         let is_child = |child: &Self| parent(child.pid) == Some(self.pid) && !self.process.ended();
-        child_pids(self.pid).into_iter().filter_map(open).filter(is_child).collect()
+        tree.children(self.pid).into_iter().filter_map(open).filter(is_child).collect()
     }
 }
 
-/// Children of a single-threaded process.
-fn child_pids(pid: i32) -> Vec<i32> {
-    if let Ok(list) = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) {
-        return list.split_whitespace().filter_map(|child| child.parse().ok()).collect();
+/// The children of each process, for a kernel without `CONFIG_PROC_CHILDREN`. It is read once, when it is first needed.
+#[derive(Default)]
+struct ProcessTree(OnceCell<BTreeMap<i32, Vec<i32>>>);
+
+impl ProcessTree {
+    /// Children of a single-threaded process.
+    fn children(&self, pid: i32) -> Vec<i32> {
+        if let Ok(list) = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) {
+            return list.split_whitespace().filter_map(|child| child.parse().ok()).collect();
+        }
+        self.0.get_or_init(Self::read).get(&pid).cloned().unwrap_or_default()
     }
-    // A kernel without CONFIG_PROC_CHILDREN.
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    all.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .filter(|other| parent(*other) == Some(pid))
-        .collect()
+
+    fn read() -> BTreeMap<i32, Vec<i32>> {
+        let mut children = BTreeMap::<i32, Vec<i32>>::new();
+        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            if let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok())
+                && let Some(parent) = parent(pid)
+            {
+                children.entry(parent).or_default().push(pid);
+            }
+        }
+        children
+    }
 }
 
 fn parent(pid: i32) -> Option<i32> {
