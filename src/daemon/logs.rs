@@ -1,9 +1,10 @@
-//! Writes and rotates logs. Rotation copies and truncates, because programs keep their log open.
+//! Writes, rotates and deletes logs. Rotation copies and truncates, because programs keep their log open.
 //!
 //! If a log has grown far beyond the size limit between two checks, only its end is kept. The writers of a package's
 //! log wait between the copy and the truncation (`host::timed_log`). Other logs lose what is written in those few
 //! microseconds. A client that follows a log continues at its new beginning.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,17 +13,22 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use super::history::is_older;
 use crate::engine::reporting::log_times::{Record, index_path};
 use crate::engine::reporting::package_log::{ROTATED_COPIES, time_of};
-use crate::host::clock::wall_now;
+use crate::host::clock::{boot_now, wall_now};
 use crate::host::own_files;
 use crate::host::timed_log::{LockedIndex, TimedLog, existing_index, remove_index};
+use crate::package::PackageName;
 
 /// A log longer than this is rotated.
 const SIZE_MAX_BYTES: u64 = 16 << 20;
 /// A rotation copies at most this multiple of the size limit.
 const GROWTH_MAX: u64 = 2;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that has just started may not know all packages yet.
+const FIRST_EXPIRY_AFTER: Duration = Duration::from_secs(600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Lines that may wait for the disk.
 const QUEUED_LINES_MAX: usize = 8192;
@@ -57,23 +63,56 @@ impl PackageLogs {
     }
 }
 
-/// Rotates the logs in these directories. Never returns.
-pub(super) async fn rotate(directories: Vec<PathBuf>) {
+/// Rotates the agent's logs and those of the existing `packages`, and deletes the others after `age`. Never returns.
+pub(super) async fn maintain(directory: PathBuf, age: Duration, packages: impl Fn() -> BTreeSet<PackageName>) {
+    let mut expire_at = boot_now() + FIRST_EXPIRY_AFTER;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let directories = directories.clone();
+        let is_expiry_due = boot_now() >= expire_at;
+        if is_expiry_due {
+            expire_at = boot_now() + EXPIRY_INTERVAL;
+        }
+        let (directory, packages) = (directory.clone(), packages());
         // Copying can block on the disk, so it runs off the async workers.
-        let looked = tokio::task::spawn_blocking(move || directories.iter().for_each(|d| rotate_in(d, SIZE_MAX_BYTES)));
+        let looked = tokio::task::spawn_blocking(move || {
+            rotate_in(&directory, SIZE_MAX_BYTES);
+            let directory = directory.join("packages");
+            rotate_each(packages.iter().map(|name| directory.join(format!("{name}.log"))), SIZE_MAX_BYTES);
+            if is_expiry_due {
+                expire(&directory, &packages, age);
+            }
+        });
         if let Err(error) = looked.await {
             tracing::warn!("logs were not rotated: {error}; check the free space in the log directory");
         }
     }
 }
 
+/// Deletes the old logs, rotated copies and indexes of deleted packages.
+fn expire(directory: &Path, existing: &BTreeSet<PackageName>, age: Duration) {
+    for path in files_in(directory) {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let package = name.trim_start_matches('.').rsplit_once(".log").and_then(|(name, _)| name.parse().ok());
+        if package.is_some_and(|package: PackageName| !existing.contains(&package))
+            && is_older(&path, age)
+            && let Err(error) = fs::remove_file(&path)
+        {
+            tracing::warn!(path = %path.display(), "cannot delete this log of a deleted package: {error}");
+        }
+    }
+}
+
+fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
 fn rotate_in(directory: &Path, size_max: u64) {
-    let Ok(found) = fs::read_dir(directory) else { return };
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
-    for path in found.filter_map(Result::ok).map(|entry| entry.path()).filter(is_log) {
+    rotate_each(files_in(directory).filter(is_log), size_max);
+}
+
+fn rotate_each(logs: impl Iterator<Item = PathBuf>, size_max: u64) {
+    for path in logs {
         // Check the size before opening, since there may be hundreds of logs.
         if !is_long(&path, size_max) {
             continue;
@@ -173,6 +212,21 @@ mod tests {
             assert!(read(dir.path(), name).starts_with(round), "{name}");
         }
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4);
+    }
+
+    #[test]
+    fn only_old_files_of_deleted_packages_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let kept = [".db.log.times", "db.log", "db.log.1", "notes.txt", "recent.log"];
+        for name in kept.iter().chain(&["db.log.old.log", "gone.log", "gone.log.2", ".gone.log.2.times"]) {
+            let file = File::create(dir.path().join(name)).unwrap();
+            if *name != "recent.log" {
+                file.set_modified(std::time::UNIX_EPOCH).unwrap();
+            }
+        }
+        expire(dir.path(), &BTreeSet::from(["db".parse().unwrap()]), Duration::from_secs(3600));
+        let left: BTreeSet<PathBuf> = files_in(dir.path()).collect();
+        assert_eq!(left, kept.map(|name| dir.path().join(name)).into());
     }
 
     #[test]

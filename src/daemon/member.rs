@@ -244,8 +244,14 @@ fn start_reporting(
     targets: Arc<[Target]>,
 ) -> notify::Deliveries {
     let log_dir = start.places.log_dir();
-    tasks.optional("log rotation", move || logs::rotate(vec![log_dir.join("packages"), log_dir.clone()]));
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
+    let consensus = agent.consensus.clone();
+    tasks.optional("log rotation", move || {
+        let consensus = consensus.clone();
+        logs::maintain(log_dir.clone(), keep.age, move || {
+            consensus.read(|state| state.packages.keys().cloned().collect())
+        })
+    });
     let consensus = agent.consensus.clone();
     let history_dir = start.places.state_dir().join(HISTORY_DIR);
     let warnings = agent.platform.warnings.clone();

@@ -95,7 +95,7 @@ fn ends_with_newline(path: &Path) -> bool {
     last == *b"\n"
 }
 
-fn is_older(path: &Path, than: Duration) -> bool {
+pub(in crate::daemon) fn is_older(path: &Path, than: Duration) -> bool {
     let now = SystemTime::UNIX_EPOCH + Duration::from_millis(wall_now().0);
     let written = fs::metadata(path).and_then(|metadata| metadata.modified());
     written.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > than))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) use self::files::Retention;
+pub(super) use self::files::{Retention, is_older};
 pub(super) use self::reader::scan;
 use super::event_log;
 use super::warnings::{Topic, Warnings};
