@@ -1,6 +1,6 @@
 //! Tracks which packages are on or moving to each node, and the capacity that remains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::NodeId;
 use crate::engine::model::state::{Desired, PackageEntry, State};
@@ -20,8 +20,8 @@ pub(crate) struct Occupancy<'s> {
 pub struct Load<'s> {
     packages: BTreeMap<&'s PackageName, &'s PackageEntry>,
     used: BTreeMap<&'s str, u64>,
-    /// The number of packages that have an `apart_from` constraint.
-    apart: usize,
+    /// For each package, the node's packages that name it in `apart_from`.
+    avoided_by: BTreeMap<&'s PackageName, BTreeSet<&'s PackageName>>,
 }
 
 /// Where packages are still owned. Unlike in [`Occupancy`], a package that is halted or moving counts until it is released.
@@ -44,6 +44,15 @@ impl<'s> Owners<'s> {
     }
 }
 
+/// Whether no load can keep the package off a node. Callers then need not work out where the other packages will be.
+pub(crate) fn fits_anywhere(state: &State, entry: &PackageEntry) -> bool {
+    let Package { name, constraints, .. } = &entry.definition;
+    let is_limited = |what: &String| state.capacities.values().any(|capacities| capacities.contains_key(what));
+    constraints.apart_from.is_empty()
+        && !constraints.needs.keys().any(is_limited)
+        && !state.packages.values().any(|other| other.definition.constraints.apart_from.contains(name))
+}
+
 /// Where a package is, or is moving to.
 fn seat(entry: &PackageEntry) -> Option<NodeId> {
     let owner = entry.owner.as_ref()?;
@@ -53,13 +62,17 @@ fn seat(entry: &PackageEntry) -> Option<NodeId> {
 impl<'s> Occupancy<'s> {
     /// The occupancy according to the replicated state.
     pub fn of(state: &'s State) -> Self {
-        let mut all = Self::default();
-        for entry in state.packages.values().filter(|entry| entry.desired == Desired::Running) {
-            for node in seat(entry).into_iter() {
-                all.put(entry, node);
-            }
+        let running = state.packages.values().filter(|entry| entry.desired == Desired::Running);
+        let seated: Vec<(&PackageEntry, NodeId)> = running.filter_map(|entry| Some((entry, seat(entry)?))).collect();
+        let mut by_node = BTreeMap::<NodeId, Vec<&PackageEntry>>::new();
+        for (entry, node) in &seated {
+            by_node.entry(*node).or_default().push(entry);
         }
-        all
+        Self {
+            locations: seated.into_iter().map(|(entry, node)| (entry.name(), node)).collect(),
+            nodes: by_node.into_iter().map(|(node, entries)| (node, Load::with(entries))).collect(),
+            empty_load: Load::default(),
+        }
     }
 
     /// Places a package on `node`, removing it from its previous node.
@@ -90,18 +103,32 @@ impl<'s> Occupancy<'s> {
 impl<'s> Load<'s> {
     /// The packages that are on `node` or moving there.
     pub(crate) fn of(state: &'s State, node: NodeId) -> Self {
-        let mut load = Self::default();
         let is_there = |entry: &&PackageEntry| entry.desired == Desired::Running && seat(entry) == Some(node);
-        state.packages.values().filter(is_there).for_each(|entry| load.put(entry));
+        Self::with(state.packages.values().filter(is_there).collect())
+    }
+
+    /// A map is built much faster from sorted keys than by insertions.
+    fn with(entries: Vec<&'s PackageEntry>) -> Self {
+        let mut load =
+            Self { packages: entries.iter().map(|entry| (entry.name(), *entry)).collect(), ..Self::default() };
+        entries.into_iter().for_each(|entry| load.add_constraints(entry));
         load
     }
 
     /// Adds a package.
     pub fn put(&mut self, entry: &'s PackageEntry) {
+        if self.packages.insert(entry.name(), entry).is_none() {
+            self.add_constraints(entry);
+        }
+    }
+
+    fn add_constraints(&mut self, entry: &'s PackageEntry) {
         let Package { name, constraints, .. } = &entry.definition;
-        if self.packages.insert(name, entry).is_none() {
-            self.apart += usize::from(!constraints.apart_from.is_empty());
-            constraints.needs.iter().for_each(|(what, count)| *self.used.entry(what).or_default() += u64::from(*count));
+        for other in &constraints.apart_from {
+            self.avoided_by.entry(other).or_default().insert(name);
+        }
+        for (what, count) in &constraints.needs {
+            *self.used.entry(what).or_default() += u64::from(*count);
         }
     }
 
@@ -109,7 +136,9 @@ impl<'s> Load<'s> {
     pub fn take(&mut self, package: &PackageName) {
         let Some(entry) = self.packages.remove(package) else { return };
         let constraints = &entry.definition.constraints;
-        self.apart -= usize::from(!constraints.apart_from.is_empty());
+        for other in &constraints.apart_from {
+            self.avoided_by.entry(other).or_default().remove(package);
+        }
         for (what, count) in &constraints.needs {
             self.used.entry(what).and_modify(|used| *used -= u64::from(*count));
         }
@@ -135,13 +164,10 @@ impl<'s> Load<'s> {
         capacities: Option<&BTreeMap<String, u32>>,
     ) -> Result<(), Obstacle> {
         let Package { name, constraints, .. } = &entry.definition;
-        if self.apart > 0 || !constraints.apart_from.is_empty() {
-            let apart = |(other, stored): &(&PackageName, &PackageEntry)| {
-                constraints.apart_from.contains(other) || stored.definition.constraints.apart_from.contains(name)
-            };
-            if let Some((other, _)) = self.others(name).find(apart) {
-                return Err(Obstacle::Apart { other: other.clone() });
-            }
+        let avoided = constraints.apart_from.iter().filter(|other| self.packages.contains_key(*other));
+        let avoiding = self.avoided_by.get(name).into_iter().flatten().copied();
+        if let Some(other) = avoided.chain(avoiding).filter(|other| *other != name).min() {
+            return Err(Obstacle::Apart { other: other.clone() });
         }
         for (what, needed) in &constraints.needs {
             let Some(has) = capacities.and_then(|capacities| capacities.get(what)) else { continue };

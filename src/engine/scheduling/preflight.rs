@@ -18,7 +18,7 @@ use crate::engine::lifecycle::rollout::Target;
 use crate::engine::model::state::{Desired, PackageEntry};
 use crate::engine::replication::Group;
 use crate::engine::scheduling::dependencies::{companions, dependents};
-use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::occupancy::{Occupancy, fits_anywhere};
 use crate::engine::scheduling::placement::readiness::{Cause, Verdict, verdict};
 use crate::engine::scheduling::placement::{
     ExcludedNodes, Obstacle, Placement, Ruled, cannot_serve, place_among, stays,
@@ -81,6 +81,9 @@ impl<'s> Preflight<'_, 's> {
             }
         }
         check_companions_can_follow(state, entry, node)?;
+        if entry.needed_by.is_empty() && fits_anywhere(state, entry) {
+            return Ok(());
+        }
         let occupancy = with_restarting(state, occupancy);
         occupancy.on(node).has_capacity_for(entry, state.capacities.get(&node))?;
         self.check_dependents(entry, node, occupancy, failed)

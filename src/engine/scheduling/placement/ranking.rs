@@ -10,7 +10,7 @@ use super::{Candidate, ExcludedNodes, stays};
 use crate::engine::model::state::{PackageEntry, State};
 use crate::engine::replication::Group;
 use crate::engine::scheduling::dependencies::companions;
-use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::occupancy::{Occupancy, fits_anywhere};
 use crate::engine::scheduling::preflight::with_restarting;
 use crate::engine::{NodeId, WallMillis};
 use crate::package::Preference;
@@ -82,7 +82,9 @@ pub(super) fn sort<'s>(
         entry,
         occupancy,
         origin,
-        restarting: origin.is_some().then(|| with_restarting(state, occupancy)),
+        restarting: origin.is_some().then(|| {
+            if fits_anywhere(state, entry) { Occupancy::default() } else { with_restarting(state, occupancy) }
+        }),
         is_failover: entry.owner.as_ref().is_none_or(|owner| barred.get(owner.session).is_some()),
     };
     candidates.sort_by_cached_key(|to| ranking.rank(to));

@@ -3,7 +3,7 @@
 use super::{current_node, is_in_service};
 use crate::engine::model::state::PackageEntry;
 use crate::engine::scheduling::dependencies::{bases, colocated_bases};
-use crate::engine::scheduling::occupancy::Occupancy;
+use crate::engine::scheduling::occupancy::{Occupancy, fits_anywhere};
 use crate::engine::scheduling::retry::is_over;
 use crate::engine::{NodeId, State, WallMillis};
 use crate::package::Millis;
@@ -19,6 +19,9 @@ pub(in crate::engine) fn is_reserved<'s>(
     occupancy: &Occupancy<'s>,
     now: WallMillis,
 ) -> bool {
+    if fits_anywhere(state, entry) {
+        return false;
+    }
     let returning: Vec<&PackageEntry> =
         state.packages.values().filter(|other| may_have_to_return(state, other, node, occupancy, now)).collect();
     if returning.is_empty() {
@@ -56,8 +59,12 @@ fn has_recently_left(state: &State, entry: &PackageEntry, node: NodeId, now: Wal
 
 /// The occupancy with capacity reserved for the dependents of switchovers in progress.
 pub(in crate::engine) fn with_restarting<'s>(state: &'s State, occupancy: &Occupancy<'s>) -> Occupancy<'s> {
+    // A package that has a place keeps it, unless it follows another one.
+    let may_move = |entry: &&PackageEntry| {
+        !entry.definition.constraints.with.is_empty() || (has_bases(entry) && occupancy.seat(entry.name()).is_none())
+    };
     let mut dependents: Vec<&PackageEntry> =
-        state.packages.values().filter(|entry| has_bases(entry) && is_in_service(state, entry)).collect();
+        state.packages.values().filter(may_move).filter(|entry| is_in_service(state, entry)).collect();
     // Bases come first, so that a companion finds the node of its base.
     dependents.sort_by_cached_key(|entry| bases(state, entry).len());
     let mut occupancy = occupancy.clone();
@@ -66,7 +73,9 @@ pub(in crate::engine) fn with_restarting<'s>(state: &'s State, occupancy: &Occup
             Some(base) => occupancy.seat(base),
             None => occupancy.seat(entry.name()).or_else(|| current_node(state, entry)),
         };
-        if let Some(node) = node {
+        if let Some(node) = node
+            && occupancy.seat(entry.name()) != Some(node)
+        {
             occupancy.put(entry, node);
         }
     }
