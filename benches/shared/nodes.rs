@@ -1,5 +1,7 @@
 //! Runs commands and pkgctl on the nodes of a lab.
 
+#![allow(dead_code, reason = "each benchmark uses a part")]
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
