@@ -430,8 +430,11 @@ mod tests {
     #[test]
     fn only_keys_that_the_previous_release_lacks_require_level_eight() {
         let all = include_str!("../../package/kind/all.toml");
-        assert_eq!(definition_level(&crate::package::parse("all.toml", all).unwrap()), Level::SEVENTH);
+        let mut all = crate::package::parse("all.toml", all).unwrap();
+        all.resources.retain(|resource| resource.kind.word() != "mariadb");
+        assert_eq!(definition_level(&all), Level::SEVENTH);
         for resource in [
+            "kind = 'mariadb'",
             "kind = 'redis'\nconfig = '/etc/redis/redis.conf'\ncache = true",
             "kind = 'volume_group'\ngroup = 'vg'\nunfenced = true\nfailover_without_fencing = true",
         ] {

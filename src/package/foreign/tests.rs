@@ -57,6 +57,7 @@ const RESOURCES: &[&str] = &[
     "kind = 'lun'\ndevice = '/dev/sdx'\nabort = false",
     "kind = 'bind_mount'\nsource = '/srv/x/y'\nmount = '/srv/y'",
     "kind = 'health_port'\nport = 7",
+    "kind = 'mariadb'",
 ];
 
 /// A file that ends with the resource.

@@ -68,7 +68,7 @@ fn a_broken_line_does_not_hide_the_problems_after_it() {
 fn the_remedy_for_a_misplaced_key_names_the_kinds_that_accept_it() {
     let text = problems(&GOOD.replace("device = \"eth0\"", "device = \"eth0\"\nuser = \"x\"")).to_string();
     assert!(
-        text.contains("only a program resource, a postgresql resource or a redis resource accepts this key"),
+        text.contains("only a program resource, a postgresql resource, a redis resource or a mariadb resource accepts"),
         "{text}"
     );
 }

@@ -30,6 +30,7 @@ const FILES: &[(&str, &[u8])] = files![
     "pkg-templates/haproxy.toml",
     "pkg-templates/health-port.toml",
     "pkg-templates/hetzner.toml",
+    "pkg-templates/mariadb.toml",
     "pkg-templates/nfs-client.toml",
     "pkg-templates/nfs-server.toml",
     "pkg-templates/nginx-ocf.toml",
