@@ -54,11 +54,8 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
         };
         let message = format!("{what}; probes cover neither firewall rules nor the content that it serves");
         let (kind, remedy) = match survey.test_moves.get(name) {
-            Some(Some(node)) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
-            None => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to NODE`")),
-            Some(None) => {
-                (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`"))
-            }
+            Some(node) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
+            None => (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`")),
         };
         findings.push(Finding::advice(kind, message, remedy).packages([name]));
     }

@@ -26,8 +26,6 @@ use crate::package::{NodeName, PackageName};
 
 /// Packages that are checked at the same time. A check can run scripts on every node.
 const CONCURRENT_CHECKS: usize = 4;
-/// Each preview simulates the whole cluster.
-const PREVIEWED_MOVES_MAX: usize = 10;
 
 pub(super) struct Survey {
     pub status: Status,
@@ -49,8 +47,8 @@ pub(super) struct Survey {
     /// The copies of replicated resources.
     pub replicas: Vec<ReplicaView>,
     pub verdicts: Vec<ReadinessView>,
-    /// For each previewed package, a standby that it has never run on and that the planner would move it to.
-    pub test_moves: BTreeMap<PackageName, Option<NodeName>>,
+    /// For each package, a standby that it has never run on and that the planner would move it to.
+    pub test_moves: BTreeMap<PackageName, NodeName>,
     /// The results of `pkgctl fence test` for each node with a device.
     pub fence_tests: BTreeMap<NodeName, Vec<FenceTest>>,
     /// Queries that failed.
@@ -152,24 +150,16 @@ async fn diagnose(client: &Client, logs: bool, gaps: &mut Gaps) -> (Vec<NodeDiag
     (nodes, files)
 }
 
-async fn test_moves(
-    client: &Client,
-    status: &Status,
-    verdicts: &[ReadinessView],
-) -> BTreeMap<PackageName, Option<NodeName>> {
+async fn test_moves(client: &Client, status: &Status, verdicts: &[ReadinessView]) -> BTreeMap<PackageName, NodeName> {
     let mut moves = BTreeMap::new();
-    for view in active(status).filter(|view| untried(view, verdicts).next().is_some()).take(PREVIEWED_MOVES_MAX) {
-        let mut target = None;
-        for ReadinessView { package, node, .. } in untried(view, verdicts) {
-            // The planner refuses a move that the command would refuse.
-            if let Ok(plan) = client.get::<Forecast>(Route::Plan.query(&format!("move={package}&node={node}"))).await
-                && plan.packages.iter().any(|one| one.package == *package && one.to.as_ref() == Some(node))
-            {
-                target = Some(node.clone());
-                break;
-            }
+    for ReadinessView { package, node, .. } in active(status).flat_map(|view| untried(view, verdicts)) {
+        // The planner refuses a move that the command would refuse.
+        if !moves.contains_key(package)
+            && let Ok(plan) = client.get::<Forecast>(Route::Plan.query(&format!("move={package}&node={node}"))).await
+            && plan.packages.iter().any(|one| one.package == *package && one.to.as_ref() == Some(node))
+        {
+            moves.insert(package.clone(), node.clone());
         }
-        moves.insert(view.name.clone(), target);
     }
     moves
 }
