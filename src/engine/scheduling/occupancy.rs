@@ -111,7 +111,9 @@ impl<'s> Load<'s> {
     fn with(entries: Vec<&'s PackageEntry>) -> Self {
         let mut load =
             Self { packages: entries.iter().map(|entry| (entry.name(), *entry)).collect(), ..Self::default() };
-        entries.into_iter().for_each(|entry| load.add_constraints(entry));
+        for entry in entries {
+            load.add_constraints(entry);
+        }
         load
     }
 
