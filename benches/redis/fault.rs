@@ -11,7 +11,8 @@ use pkgctl::lab::{CLIENT, Cable, Lab, LabSpec, Moment};
 use test_support::pause;
 
 use crate::client::{self, LIST};
-use crate::manager::{Manager, NODES, PRIMARY, REPLICA, VOTER, ask_replica, configure, retry, until_replica_reports};
+use crate::manager::{Manager, NODES, PRIMARY, REPLICA, VOTER, ask_replica, configure, until_replica_reports};
+use crate::nodes::retry;
 
 /// A partition lasts this long, or until the replica is promoted if that takes longer.
 const PARTITION: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use pkgctl::lab::{Lab, LabNode};
 
-pub use crate::nodes::{retry, run, write_file};
+use crate::nodes::{retry, run, write_file};
 
 pub const PRIMARY: &str = "n1";
 pub const REPLICA: &str = "n2";

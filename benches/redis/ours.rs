@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use pkgctl::lab::{Lab, LabNode, floating_address};
 use test_support::ClusterBuilder;
 
-use crate::manager::{CONFIG, Manager, PORT, PRIMARY, REPLICA, VOTER, retry, until_replica_reports};
-use crate::nodes::{Agents, agent, pkgctl};
+use crate::manager::{CONFIG, Manager, PORT, PRIMARY, REPLICA, VOTER, until_replica_reports};
+use crate::nodes::{Agents, agent, pkgctl, retry};
 
 pub struct Pkgctl;
 

@@ -5,9 +5,8 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use pkgctl::lab::{Lab, LabNode};
 
-use crate::manager::{
-    CONFIG, Manager, NODES, PORT, PRIMARY, REPLICA, VOTER, retry, run, until_replica_reports, write_file,
-};
+use crate::manager::{CONFIG, Manager, NODES, PORT, PRIMARY, REPLICA, VOTER, until_replica_reports};
+use crate::nodes::{retry, run, write_file};
 
 /// The name under which the Sentinels monitor the primary.
 pub const SERVICE: &str = "bench";

@@ -72,7 +72,8 @@ pub(super) async fn maintain(directory: PathBuf, age: Duration, packages: impl F
         if is_expiry_due {
             expire_at = boot_now() + EXPIRY_INTERVAL;
         }
-        let (directory, packages) = (directory.clone(), packages());
+        let directory = directory.clone();
+        let packages = packages();
         // Copying can block on the disk, so it runs off the async workers.
         let looked = tokio::task::spawn_blocking(move || {
             rotate_in(&directory, SIZE_MAX_BYTES);
