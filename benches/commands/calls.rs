@@ -64,7 +64,7 @@ const CHANGES: [&str; 18] = [
 /// These wait for a change, or need a query.
 const SKIPPED_ROUTES: [&str; 4] = ["/v1/changes", "/v1/plan", "/v1/watch/", "/v1/watch/{key}"];
 
-pub fn measure(cluster: &Cluster, size: usize, seed: u64) -> Result<Vec<(String, Cost)>> {
+pub fn measure(cluster: &Cluster, size: usize, seed: u64, fills_history: bool) -> Result<Vec<(String, Cost)>> {
     let names = packages::write(&cluster.package_directory(), "p", size, seed)?;
     let mut costs = Vec::new();
     let mut record = |name: &str, runs: usize, call: &dyn Fn() -> Result<()>| {
@@ -82,7 +82,9 @@ pub fn measure(cluster: &Cluster, size: usize, seed: u64) -> Result<Vec<(String,
     record("apply", 1, &|| command("apply packages"))?;
     record("run, all packages", 1, &|| command(&format!("run {}", names.join(" "))))?;
     until_running(cluster, size)?;
-    cluster.fill_history()?;
+    if fills_history {
+        cluster.fill_history()?;
+    }
     for line in READS {
         record(line, READ_RUNS, &|| command(line))?;
     }

@@ -36,6 +36,9 @@ struct Arguments {
     /// Selects the packages' kinds, dependencies and constraints
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Do not fill the history, whose queries take most of the time
+    #[arg(long)]
+    short_history: bool,
     /// Fail if a call's CPU time grows more than 15 times between the last two numbers
     #[arg(long)]
     check: bool,
@@ -61,7 +64,8 @@ fn main() -> Result<()> {
     }
     let mut columns = Vec::new();
     for size in &arguments.packages {
-        columns.push(calls::measure(&Cluster::build(&arguments.binary)?, *size, arguments.seed)?);
+        let cluster = Cluster::build(&arguments.binary)?;
+        columns.push(calls::measure(&cluster, *size, arguments.seed, !arguments.short_history)?);
     }
     let mut rows = Vec::new();
     let mut too_steep = Vec::new();
