@@ -3,6 +3,9 @@
 //! The modules are public only for the binary, the tests and the benchmarks, and can change in any release. Other programs
 //! should use the command line with `--json`, or the HTTP API.
 
+// Proving that a task is `Send` descends through all of its futures, down into zbus. An incremental build exceeds the default.
+#![recursion_limit = "256"]
+
 pub mod agent;
 pub mod api;
 mod atomic_file;
