@@ -339,7 +339,11 @@ impl Places {
 
     /// A package's log on this node.
     pub(crate) fn package_log(&self, package: &PackageName) -> PathBuf {
-        self.log_dir().join("packages").join(format!("{package}.log"))
+        self.package_log_dir().join(format!("{package}.log"))
+    }
+
+    pub(crate) fn package_log_dir(&self) -> PathBuf {
+        self.log_dir().join("packages")
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::history::is_older;
+use crate::config::Places;
 use crate::engine::reporting::log_times::{Record, index_path};
 use crate::engine::reporting::package_log::{ROTATED_COPIES, time_of};
 use crate::host::clock::{boot_now, wall_now};
@@ -64,7 +65,7 @@ impl PackageLogs {
 }
 
 /// Rotates the agent's logs and those of the existing `packages`, and deletes the others after `age`. Never returns.
-pub(super) async fn maintain(directory: PathBuf, age: Duration, packages: impl Fn() -> BTreeSet<PackageName>) {
+pub(super) async fn maintain(places: Places, age: Duration, packages: impl Fn() -> BTreeSet<PackageName>) {
     let mut expire_at = boot_now() + FIRST_EXPIRY_AFTER;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -72,15 +73,14 @@ pub(super) async fn maintain(directory: PathBuf, age: Duration, packages: impl F
         if is_expiry_due {
             expire_at = boot_now() + EXPIRY_INTERVAL;
         }
-        let directory = directory.clone();
+        let places = places.clone();
         let packages = packages();
         // Copying can block on the disk, so it runs off the async workers.
         let looked = tokio::task::spawn_blocking(move || {
-            rotate_in(&directory, SIZE_MAX_BYTES);
-            let directory = directory.join("packages");
-            rotate_each(packages.iter().map(|name| directory.join(format!("{name}.log"))), SIZE_MAX_BYTES);
+            rotate_in(&places.log_dir(), SIZE_MAX_BYTES);
+            rotate_each(packages.iter().map(|name| places.package_log(name)), SIZE_MAX_BYTES);
             if is_expiry_due {
-                expire(&directory, &packages, age);
+                expire(&places.package_log_dir(), &packages, age);
             }
         });
         if let Err(error) = looked.await {

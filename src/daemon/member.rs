@@ -243,12 +243,12 @@ fn start_reporting(
     figures: Figures,
     targets: Arc<[Target]>,
 ) -> notify::Deliveries {
-    let log_dir = start.places.log_dir();
+    let places = start.places.clone();
     let keep = Retention { age: start.config.history_age.duration(), bytes: u64::from(start.config.history_mib) << 20 };
     let consensus = agent.consensus.clone();
     tasks.optional("log rotation", move || {
         let consensus = consensus.clone();
-        logs::maintain(log_dir.clone(), keep.age, move || {
+        logs::maintain(places.clone(), keep.age, move || {
             consensus.read(|state| state.packages.keys().cloned().collect())
         })
     });

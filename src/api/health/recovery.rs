@@ -6,7 +6,7 @@ use crate::api::types::health::{Finding, FindingKind};
 use crate::engine::State;
 use crate::engine::model::state::{Desired, PackageEntry};
 use crate::engine::reporting::recovery::{PastFailure, RestartCount};
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::package::NodeName;
 
 pub(super) fn findings(state: &State) -> Vec<Finding> {
@@ -58,7 +58,7 @@ fn failed_standbys(state: &State, entry: &PackageEntry) -> Option<Finding> {
          or reset the failure count with `pkgctl run {name}`"
     );
     let did_not_start = |node: &NodeName| state.past_failure(entry, node) == Some(PastFailure::StartFailed);
-    let candidates = place(state, entry, &ExcludedNodes::default()).candidates;
+    let candidates = unranked(state, entry).candidates;
     let has_alternative = candidates.iter().any(|to| to.name != *owner && !did_not_start(&to.name));
     let is_problem = !has_alternative && failed.iter().any(|node| did_not_start(node));
     let finding = Finding::new(FindingKind::FailedStandby, cause).without_warning().hint(remedy);

@@ -84,10 +84,28 @@ pub async fn view<D: Backend>(State(backend): State<D>, PathName(given): PathNam
     Ok(Json(backend.local_facts().correct(&backend.node_name(), view).masked()))
 }
 
+/// The query of `GET /v1/readiness`.
+#[derive(Deserialize)]
+pub(crate) struct ReadinessOptions {
+    #[serde(default)]
+    moves: bool,
+}
+
 /// `GET /v1/readiness`.
-pub(super) async fn readiness<D: Backend>(State(backend): State<D>) -> Answer<Vec<ReadinessView>> {
+pub(super) async fn readiness<D: Backend>(
+    State(backend): State<D>,
+    QueryParams(options): QueryParams<ReadinessOptions>,
+) -> Answer<Vec<ReadinessView>> {
     backend.linearize().await?;
-    Ok(Json(backend.read(verdicts)))
+    let mut all = backend.read(verdicts);
+    if options.moves {
+        let barred = backend.local().barred().at(backend.wall());
+        let moves = backend.read(|state| move_target::possible_moves(state, &barred));
+        for one in &mut all {
+            one.can_move = Some(moves.contains(&(one.package.clone(), one.node.clone())));
+        }
+    }
+    Ok(Json(all))
 }
 
 /// `POST /v1/packages/P/check`: checks the package's requirements on its nodes, without changing anything.

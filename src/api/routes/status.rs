@@ -15,7 +15,7 @@ use crate::api::types::health::{FindingKind, has_kind};
 use crate::api::types::{ClusterStatus, DatagramKeys, NodeStatus, Progress, Status};
 use crate::engine::model::state::{Node, State as ClusterState};
 use crate::engine::reporting::view::{PackageView, explained_view};
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::engine::scheduling::planner::Note;
 use crate::engine::{LogIndex, NodeId};
 use crate::net::http::Caller;
@@ -93,7 +93,7 @@ pub(super) fn assess(state: &ClusterState, inputs: &Inputs) -> Status {
 /// Like [`explained_view`], but also marks the nodes that placement rules out, for example for lack of capacity.
 pub(super) fn detailed(state: &ClusterState, name: &PackageName, notes: &[Note]) -> Option<PackageView> {
     let mut view = explained_view(state, name, notes)?;
-    let placement = place(state, state.packages.get(name)?, &ExcludedNodes::default());
+    let placement = unranked(state, state.packages.get(name)?);
     for node in view.nodes.iter_mut().filter(|node| node.eligible) {
         if let Some(ruled) = placement.ruled_out.iter().find(|ruled| ruled.name == node.name) {
             (node.eligible, node.why) = (false, ruled.obstacle.to_string());

@@ -13,7 +13,7 @@ use crate::engine::lease::majority;
 use crate::engine::model::command::{JOIN_TOKENS_MAX, LEASE_SET_MAX, NewNode};
 use crate::engine::model::state::{Cluster, Desired, Node, PackageEntry, REMOVED_MAX};
 use crate::engine::reporting::event::EventKind;
-use crate::engine::scheduling::placement::{ExcludedNodes, eligible, place};
+use crate::engine::scheduling::placement::{eligible, unranked};
 use crate::engine::{
     FOUNDER, Feature, Level, NodeId, Nonce, Profile, Rejected, Reply, SessionId, State, Token, WallMillis,
 };
@@ -170,7 +170,7 @@ fn check_packages_can_move(state: &State, id: NodeId, name: &NodeName) -> Result
         owns && matches!(entry.desired, Desired::Running) && eligible(entry, name).is_ok()
     };
     let stuck = |(package, entry): (&PackageName, &PackageEntry)| {
-        let placement = place(state, entry, &ExcludedNodes::default());
+        let placement = unranked(state, entry);
         let taken = placement.candidates.iter().any(|candidate| candidate.node != id);
         let why =
             if placement.ruled_out.is_empty() { "it lists no other node".to_owned() } else { placement.reasons() };

@@ -8,7 +8,7 @@ use crate::engine::model::state::{Eligibility, Ownership, Phase, PhaseReport, Re
 use crate::engine::reporting::event::{EventKind, ResourceStep};
 use crate::engine::reporting::marker::forced_stop;
 use crate::engine::reporting::reason::Reason;
-use crate::engine::scheduling::occupancy::{Load, Owners};
+use crate::engine::scheduling::occupancy::{Occupancy, Owners};
 use crate::engine::scheduling::retry::Failures;
 use crate::engine::{Feature, NodeId, Rejected, Reply, SessionId, Token};
 use crate::package::{Millis, NodeName, PackageName};
@@ -32,18 +32,19 @@ pub(super) fn switch(
         let why = "its keeper is not up".to_owned();
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why });
     }
-    let mut load = Load::of(step.state, to);
+    let entry = step.package(package)?;
+    let mut occupancy = Occupancy::against(step.state, entry);
     for (other, token) in displaced {
         super::package::check_maintenance(step, other)?;
         let owner = current(step, other, *token)?;
         if owner.node != to || owner.moving_to.is_some() || owner.gives_way.is_some() {
             return Err(Rejected::Invalid(format!("package '{other}' is already moving; try again")));
         }
-        load.take(other);
+        occupancy.take(other);
     }
     // Another move may have occupied the target since this one was planned.
     if step.state.supports(Feature::CheckedSwitchovers)
-        && let Err(obstacle) = load.has_capacity_for(step.package(package)?, step.state.capacities.get(&to))
+        && let Err(obstacle) = occupancy.on(to).has_capacity_for(entry, step.state.capacities.get(&to))
     {
         return Err(Rejected::NotEligible { package: package.clone(), node: name, why: format!("it {obstacle}") });
     }
@@ -124,9 +125,8 @@ pub(super) fn release(
     let Some(next) = live_session_of(step, switch.to) else { return Ok(Reply::Done) };
     let Ok(name) = step.may_own(package, switch.to) else { return Ok(Reply::Done) };
     // The planner assigns the package once the other one has stopped.
-    if step.state.supports(Feature::Displacement)
-        && !Owners::of(step.state).is_separate(step.package(package)?, switch.to)
-    {
+    let entry = step.package(package)?;
+    if step.state.supports(Feature::Displacement) && !Owners::against(step.state, entry).is_separate(entry, switch.to) {
         return Ok(Reply::Done);
     }
     step.give(package, next, switch.to, &switch.why);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::model::state::{Eligibility, PackageEntry};
 use crate::engine::scheduling::dependencies::stops_first;
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::engine::{LogIndex, NodeId, State};
 use crate::package::text::unchanged_prefix;
 use crate::package::{NodeName, On, Package, PackageName, ResourceName};
@@ -155,7 +155,7 @@ fn wait(state: &State, entry: &PackageEntry, target: Target) -> Wait {
         return Wait::Nothing;
     };
     let has_standby = || {
-        let placement = place(state, entry, &ExcludedNodes::default()).answered_only();
+        let placement = unranked(state, entry).answered_only();
         placement.candidates.iter().any(|candidate| candidate.node != owner.node)
     };
     match target {

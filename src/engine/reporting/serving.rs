@@ -6,7 +6,7 @@ use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport, is_in_trans
 use crate::engine::model::state::{Desired, Ownership, PackageEntry, ResourceState};
 use crate::engine::reporting::view::{PackageView, StateWord, access_problem, package_view};
 use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::package::On;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ fn awaits_assignment(state: &State, entry: &PackageEntry) -> bool {
     let is_blocked = state.standalone_wait().is_some()
         || state.fence_wait(entry.name()).is_some()
         || unmet_dependency(state, entry).is_some();
-    !is_blocked && !place(state, entry, &ExcludedNodes::default()).candidates.is_empty()
+    !is_blocked && !unranked(state, entry).candidates.is_empty()
 }
 
 fn has_failed(state: &State, entry: &PackageEntry) -> bool {

@@ -19,7 +19,7 @@ use crate::engine::lifecycle::jobs::JobView;
 use crate::engine::model::state::{Desired, PackageEntry, ResourceReport, ResourceState};
 use crate::engine::reporting::serving::Service;
 use crate::engine::scheduling::dependencies;
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::engine::scheduling::planner::Note;
 use crate::engine::{LogIndex, State, Token, WallMillis};
 use crate::package::{NodeName, On, PackageName, Resource};
@@ -221,7 +221,7 @@ fn no_candidate(state: &State, entry: &PackageEntry) -> Option<String> {
     if has_other_wait {
         return None;
     }
-    let placement = place(state, entry, &ExcludedNodes::default());
+    let placement = unranked(state, entry);
     placement.candidates.is_empty().then(|| placement.nobody(entry))
 }
 

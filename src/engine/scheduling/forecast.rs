@@ -14,7 +14,8 @@ use crate::engine::model::state::{PackageEntry, Phase};
 use crate::engine::reporting::event::Timeline;
 use crate::engine::reporting::view::{StateWord, package_view};
 use crate::engine::scheduling::dependencies::priority;
-use crate::engine::scheduling::placement::{ExcludedNodes, Obstacle, place};
+use crate::engine::scheduling::occupancy::fits_anywhere;
+use crate::engine::scheduling::placement::{Obstacle, unranked};
 use crate::engine::scheduling::planner::{self, Agreement, Note, Observations, Step};
 use crate::engine::{Command, LogIndex, NodeId, Rejected, Reply, State};
 use crate::package::{Millis, NodeName, PackageName};
@@ -126,7 +127,7 @@ fn is_outranked(state: &State, package: &PackageName) -> bool {
     let Some(entry) = state.packages.get(package) else { return false };
     let has_precedence =
         |other| state.packages.get(other).is_some_and(|it| priority(state, it) > priority(state, entry));
-    let ruled_out = place(state, entry, &ExcludedNodes::default()).ruled_out;
+    let ruled_out = unranked(state, entry).ruled_out;
     ruled_out.iter().any(|ruled| matches!(&ruled.obstacle, Obstacle::Apart { other } if has_precedence(other)))
 }
 
@@ -275,8 +276,8 @@ impl Simulation {
         any
     }
 
-    /// Releases the packages that must leave their owners, and returns whether there were any. Of those without a
-    /// switchover target, only one is released per round, so that the leader sees each place become free.
+    /// Releases the packages that must leave their owners, and returns whether there were any. Of those that
+    /// compete for a place and have no switchover target, only one is released per round, so that the leader sees each place become free.
     fn release(&mut self) -> bool {
         let yields = |(name, entry): (&PackageName, &PackageEntry)| {
             let owner = entry.owner.as_ref()?;
@@ -288,14 +289,14 @@ impl Simulation {
                 outcome: ReleaseOutcome::Stopped,
                 steps: Vec::new(),
             };
-            grounds.yields().then_some((owner.moving_to.is_some(), release))
+            grounds.yields().then(|| (owner.moving_to.is_none() && !fits_anywhere(&self.state, entry), release))
         };
         let releases: Vec<(bool, Command)> = self.state.packages.iter().filter_map(yields).collect();
         let mut any = false;
         let mut is_free = false;
-        for (moves, release) in releases {
-            if moves || !is_free {
-                is_free |= !moves;
+        for (competes, release) in releases {
+            if !competes || !is_free {
+                is_free |= competes;
                 any |= self.apply(release).is_ok();
             }
         }
@@ -348,6 +349,7 @@ mod tests {
     use crate::engine::model::state::Desired;
     use crate::engine::scheduling::dependencies::unmet_dependency;
     use crate::engine::scheduling::fixtures::{cluster, package};
+    use crate::engine::scheduling::placement::{ExcludedNodes, place};
     use crate::engine::{Level, Token, WallMillis};
     use crate::package::{Constraints, Failback, Preference};
 
@@ -421,6 +423,11 @@ mod tests {
                     simulation.lose(&name).unwrap();
                     prop_assert!(simulation.voters().len() >= majority(rooms.len()));
                     prop_assert!(simulation.settle(), "{:?}", owners(&simulation.state));
+                }
+                for entry in simulation.state.packages.values() {
+                    let state = &simulation.state;
+                    let among_all = place(state, entry, &ExcludedNodes::default()).ruled_out;
+                    prop_assert_eq!(unranked(state, entry).ruled_out, among_all, "only competitors rule a node out");
                 }
                 // No waiting package would fit if the less important ones were removed.
                 let State { packages, .. } = &simulation.state;

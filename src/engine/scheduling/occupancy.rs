@@ -29,13 +29,19 @@ pub(crate) struct Owners<'s>(Occupancy<'s>);
 
 impl<'s> Owners<'s> {
     pub(crate) fn of(state: &'s State) -> Self {
-        let mut all = Occupancy::default();
-        if state.packages.values().any(|entry| !entry.definition.constraints.apart_from.is_empty()) {
-            for (entry, owner) in state.packages.values().filter_map(|entry| Some((entry, entry.owner.as_ref()?))) {
-                all.put(entry, owner.node);
-            }
+        if state.packages.values().all(|entry| entry.definition.constraints.apart_from.is_empty()) {
+            return Self(Occupancy::default());
         }
-        Self(all)
+        Self::with(state.packages.values())
+    }
+
+    /// The part of [`Owners::of`] that matters to this package.
+    pub(crate) fn against(state: &'s State, entry: &PackageEntry) -> Self {
+        Self::with(state.packages.values().filter(|other| competes(entry, other)))
+    }
+
+    fn with(entries: impl Iterator<Item = &'s PackageEntry>) -> Self {
+        Self(Occupancy::at(entries.filter_map(|entry| Some((entry, entry.owner.as_ref()?.node))).collect()))
     }
 
     /// Whether `node` owns no package from which this one must be apart.
@@ -53,6 +59,14 @@ pub(crate) fn fits_anywhere(state: &State, entry: &PackageEntry) -> bool {
         && !state.packages.values().any(|other| other.definition.constraints.apart_from.contains(name))
 }
 
+/// Whether `other` can keep the package off a node: they must be apart, or need the same capacity.
+fn competes(entry: &PackageEntry, other: &PackageEntry) -> bool {
+    let (own, others) = (&entry.definition.constraints, &other.definition.constraints);
+    own.apart_from.contains(other.name())
+        || others.apart_from.contains(entry.name())
+        || own.needs.keys().any(|what| others.needs.contains_key(what))
+}
+
 /// Where a package is, or is moving to.
 fn seat(entry: &PackageEntry) -> Option<NodeId> {
     let owner = entry.owner.as_ref()?;
@@ -62,8 +76,20 @@ fn seat(entry: &PackageEntry) -> Option<NodeId> {
 impl<'s> Occupancy<'s> {
     /// The occupancy according to the replicated state.
     pub fn of(state: &'s State) -> Self {
-        let running = state.packages.values().filter(|entry| entry.desired == Desired::Running);
-        let seated: Vec<(&PackageEntry, NodeId)> = running.filter_map(|entry| Some((entry, seat(entry)?))).collect();
+        Self::with(state.packages.values())
+    }
+
+    /// The part of [`Occupancy::of`] that decides where this package fits. It is much cheaper to build.
+    pub(crate) fn against(state: &'s State, entry: &PackageEntry) -> Self {
+        Self::with(state.packages.values().filter(|other| competes(entry, other)))
+    }
+
+    fn with(entries: impl Iterator<Item = &'s PackageEntry>) -> Self {
+        let running = entries.filter(|entry| entry.desired == Desired::Running);
+        Self::at(running.filter_map(|entry| Some((entry, seat(entry)?))).collect())
+    }
+
+    fn at(seated: Vec<(&'s PackageEntry, NodeId)>) -> Self {
         let mut by_node = BTreeMap::<NodeId, Vec<&PackageEntry>>::new();
         for (entry, node) in &seated {
             by_node.entry(*node).or_default().push(entry);
@@ -101,12 +127,6 @@ impl<'s> Occupancy<'s> {
 }
 
 impl<'s> Load<'s> {
-    /// The packages that are on `node` or moving there.
-    pub(crate) fn of(state: &'s State, node: NodeId) -> Self {
-        let is_there = |entry: &&PackageEntry| entry.desired == Desired::Running && seat(entry) == Some(node);
-        Self::with(state.packages.values().filter(is_there).collect())
-    }
-
     /// A map is built much faster from sorted keys than by insertions.
     fn with(entries: Vec<&'s PackageEntry>) -> Self {
         let mut load =

@@ -72,6 +72,22 @@ pub(crate) fn place_among<'s>(
     barred: &ExcludedNodes,
     occupancy: &Occupancy<'s>,
 ) -> Placement {
+    let mut placement = filter(state, entry, barred, occupancy);
+    ranking::sort(state, entry, barred, occupancy, &mut placement.candidates);
+    placement
+}
+
+/// Which nodes the replicated state permits, without the cost of ranking them. The candidates' order and `stranded` mean nothing.
+pub(crate) fn unranked(state: &State, entry: &PackageEntry) -> Placement {
+    filter(state, entry, &ExcludedNodes::default(), &Occupancy::against(state, entry))
+}
+
+fn filter<'s>(
+    state: &'s State,
+    entry: &'s PackageEntry,
+    barred: &ExcludedNodes,
+    occupancy: &Occupancy<'s>,
+) -> Placement {
     let mut placement = Placement::default();
     for name in &entry.definition.nodes {
         match filters::candidate(state, entry, barred, occupancy, name) {
@@ -79,7 +95,6 @@ pub(crate) fn place_among<'s>(
             Err(obstacle) => placement.ruled_out.push(Ruled { name: name.clone(), obstacle }),
         }
     }
-    ranking::sort(state, entry, barred, occupancy, &mut placement.candidates);
     placement
 }
 

@@ -30,8 +30,17 @@ const REPLAY_LAG_MAX_BYTES: u64 = 64 << 20;
 
 /// The nodes to which an operator may move a package. The owner is among the candidates if it is eligible.
 pub fn targets(state: &State, entry: &PackageEntry, barred: &ExcludedNodes) -> Placement {
-    let occupancy = Occupancy::of(state);
-    let Placement { candidates, mut ruled_out } = place_among(state, entry, barred, &occupancy);
+    targets_among(state, entry, barred, &Occupancy::of(state))
+}
+
+/// Like [`targets`], for callers that ask about many packages.
+pub(crate) fn targets_among<'s>(
+    state: &'s State,
+    entry: &'s PackageEntry,
+    barred: &ExcludedNodes,
+    occupancy: &Occupancy<'s>,
+) -> Placement {
+    let Placement { candidates, mut ruled_out } = place_among(state, entry, barred, occupancy);
     let preflight = Preflight { state, barred, backoff_at: None };
     let mut passed = Vec::new();
     for to in candidates {
@@ -40,7 +49,7 @@ pub fn targets(state: &State, entry: &PackageEntry, barred: &ExcludedNodes) -> P
             passed.push(to);
             continue;
         }
-        match stays(state, to.node).and_then(|()| preflight.check(entry, to.node, &occupancy, None)) {
+        match stays(state, to.node).and_then(|()| preflight.check(entry, to.node, occupancy, None)) {
             Ok(()) => passed.push(to),
             Err(obstacle) => ruled_out.push(Ruled { name: to.name, obstacle }),
         }

@@ -33,9 +33,11 @@ fn placement(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let name = &view.name;
     let Some(owner) = &view.owner else { return Vec::new() };
     let avoids = |one, other| survey.apart_from.get(one).is_some_and(|avoided| avoided.contains(other));
-    let neighbours = survey.status.packages.iter().filter(|other| other.owner == view.owner).map(|other| &other.name);
+    let is_neighbour =
+        |other: &PackageName| survey.status.packages.iter().any(|it| it.name == *other && it.owner == view.owner);
+    let avoided = survey.apart_from.get(name).into_iter().flatten();
     // A mutual constraint is reported once.
-    let violated = neighbours.filter(|other| avoids(name, *other) && (name < *other || !avoids(*other, name)));
+    let violated = avoided.filter(|other| is_neighbour(other) && (name < *other || !avoids(*other, name)));
     let finding = |other| {
         let message = format!(
             "'{name}' must run apart from '{other}', but both are on {owner}; they would fail together, and neither \

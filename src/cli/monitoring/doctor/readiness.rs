@@ -12,24 +12,23 @@ use crate::package::kind::Guarantee;
 use crate::package::{NodeName, On};
 
 pub(super) fn check(survey: &Survey) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = survey.verdicts.iter().filter_map(|one| unreachable(survey, one)).collect();
+    let all_standbys = active(&survey.status).flat_map(|view| standbys(survey, view));
+    let mut findings: Vec<Finding> = all_standbys.filter_map(unreachable).collect();
     findings.extend(active(&survey.status).flat_map(|view| unverified(survey, view)));
     findings.extend(survey.fence_tests.iter().filter_map(|(node, tests)| fence_device(survey, node, tests)));
     findings
 }
 
-fn is_standby(view: &PackageView, one: &ReadinessView) -> bool {
-    let is_eligible = view.name == one.package && view.nodes.iter().any(|node| node.name == one.node && node.eligible);
-    is_eligible && view.owner.as_ref().is_some_and(|owner| *owner != one.node)
-}
-
-/// The standbys on which the current definition has never run.
-pub(super) fn untried<'a>(view: &'a PackageView, all: &'a [ReadinessView]) -> impl Iterator<Item = &'a ReadinessView> {
-    all.iter().filter(move |one| is_standby(view, one) && !one.has_run)
+/// The verdicts on the eligible nodes other than the owner. A package without an owner has none.
+fn standbys<'a>(survey: &'a Survey, view: &'a PackageView) -> impl Iterator<Item = &'a ReadinessView> {
+    survey.verdicts.get(&view.name).into_iter().flatten().filter(|one| {
+        let is_eligible = view.nodes.iter().any(|node| node.name == one.node && node.eligible);
+        is_eligible && view.owner.as_ref().is_some_and(|owner| *owner != one.node)
+    })
 }
 
 /// A standby on which the package would start, but not serve clients.
-fn unreachable(survey: &Survey, one: &ReadinessView) -> Option<Finding> {
+fn unreachable(one: &ReadinessView) -> Option<Finding> {
     let ReadinessView { package, node, verdict: Verdict::Failing { cause, reason }, .. } = one else { return None };
     match cause {
         // The agent or another probe reports these.
@@ -37,7 +36,7 @@ fn unreachable(survey: &Survey, one: &ReadinessView) -> Option<Finding> {
         Cause::Unreachable | Cause::Duplicate | Cause::Down | Cause::NotProbed | Cause::Other => {
             let message = format!("'{package}' would not serve clients on {node}: {reason}");
             let finding = Finding::problem(FindingKind::Unreachable, message, format!("see `pkgctl why {package}`"));
-            active(&survey.status).any(|view| is_standby(view, one)).then(|| finding.packages([package]))
+            Some(finding.packages([package]))
         }
     }
 }
@@ -45,7 +44,9 @@ fn unreachable(survey: &Survey, one: &ReadinessView) -> Option<Finding> {
 fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let name = &view.name;
     let mut findings = Vec::new();
-    let untried = list(untried(view, &survey.verdicts).map(|one| &one.node));
+    let untried: Vec<&ReadinessView> = standbys(survey, view).filter(|one| !one.has_run).collect();
+    let test_target = untried.iter().find(|one| one.can_move != Some(false)).map(|one| &one.node);
+    let untried = list(untried.iter().map(|one| &one.node));
     if !untried.is_empty() {
         let what = if view.resources.iter().any(|one| one.resource.on == On::EveryNode) {
             format!("the current definition of '{name}' has never had {untried} as its owner")
@@ -53,7 +54,7 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
             format!("the current definition of '{name}' has never run on {untried}")
         };
         let message = format!("{what}; probes cover neither firewall rules nor the content that it serves");
-        let (kind, remedy) = match survey.test_moves.get(name) {
+        let (kind, remedy) = match test_target {
             Some(node) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
             None => (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`")),
         };
@@ -63,7 +64,7 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let services = services.filter(|resource| resource.hooks().is_none() && resource.hold().timer().is_none());
     let unchecked = services.filter(|resource| resource.options.verification.validate.is_empty());
     let unchecked = list(unchecked.map(|resource| resource.label()));
-    if !unchecked.is_empty() && survey.verdicts.iter().any(|one| is_standby(view, one)) {
+    if !unchecked.is_empty() && standbys(survey, view).next().is_some() {
         let message = format!("'{name}': the configuration files of {unchecked} are not verified on the standbys");
         let remedy = "if the service has a command that tests its configuration, set 'validate' to it";
         findings.push(Finding::advice(FindingKind::Unvalidated, message, remedy).packages([name]));

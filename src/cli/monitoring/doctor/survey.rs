@@ -6,7 +6,6 @@ use futures::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 
 use super::list;
-use super::readiness::untried;
 use crate::api::route::{Route, Target};
 use crate::api::types::FenceTest;
 use crate::api::types::diagnostics::NodeDiagnostics;
@@ -46,9 +45,8 @@ pub(super) struct Survey {
     pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
     /// The copies of replicated resources.
     pub replicas: Vec<ReplicaView>,
-    pub verdicts: Vec<ReadinessView>,
-    /// For each package, a standby that it has never run on and that the planner would move it to.
-    pub test_moves: BTreeMap<PackageName, NodeName>,
+    /// The verdicts on each package's nodes.
+    pub verdicts: BTreeMap<PackageName, Vec<ReadinessView>>,
     /// The results of `pkgctl fence test` for each node with a device.
     pub fence_tests: BTreeMap<NodeName, Vec<FenceTest>>,
     /// Queries that failed.
@@ -76,11 +74,12 @@ impl Survey {
         let mut losses = BTreeMap::new();
         let mut checks = BTreeMap::new();
         let mut apart_from = BTreeMap::new();
-        let mut verdicts = Vec::new();
+        let mut verdicts = BTreeMap::<_, Vec<_>>::new();
         if !status.stale {
-            match client.get_if_any(Route::Readiness).await {
-                Ok(found) => verdicts = found.unwrap_or_default(),
-                Err(failed) => gaps.add("the standbys", &failed),
+            let all: Vec<ReadinessView> =
+                get(client, Route::Readiness.query("moves=true"), "the standbys", &mut gaps).await;
+            for one in all {
+                verdicts.entry(one.package.clone()).or_default().push(one);
             }
             fences = get(client, Route::Fences, "the fence devices", &mut gaps).await;
             if status.packages.iter().flat_map(|view| &view.resources).any(|one| one.resource.is_replicated()) {
@@ -112,11 +111,9 @@ impl Survey {
             }
         }
         let fence_tests = test_fences(client, &fences, &mut gaps).await;
-        let test_moves = test_moves(client, &status, &verdicts).await;
         let two_node = crate::cli::administration::two_node::mode(client).await;
         let gateways = if two_node.auto_fence { test_gateways(client, &mut gaps).await } else { Vec::new() };
         Ok(Self {
-            test_moves,
             status,
             cluster,
             two_node,
@@ -148,20 +145,6 @@ async fn diagnose(client: &Client, logs: bool, gaps: &mut Gaps) -> (Vec<NodeDiag
         FileReport::default()
     });
     (nodes, files)
-}
-
-async fn test_moves(client: &Client, status: &Status, verdicts: &[ReadinessView]) -> BTreeMap<PackageName, NodeName> {
-    let mut moves = BTreeMap::new();
-    for ReadinessView { package, node, .. } in active(status).flat_map(|view| untried(view, verdicts)) {
-        // The planner refuses a move that the command would refuse.
-        if !moves.contains_key(package)
-            && let Ok(plan) = client.get::<Forecast>(Route::Plan.query(&format!("move={package}&node={node}"))).await
-            && plan.packages.iter().any(|one| one.package == *package && one.to.as_ref() == Some(node))
-        {
-            moves.insert(package.clone(), node.clone());
-        }
-    }
-    moves
 }
 
 async fn test_fences(client: &Client, fences: &[FenceView], gaps: &mut Gaps) -> BTreeMap<NodeName, Vec<FenceTest>> {

@@ -23,7 +23,7 @@ use crate::engine::lifecycle::everywhere::LocalHealth;
 use crate::engine::lifecycle::rollout::{Progress, Undo};
 use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
 use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
-use crate::engine::scheduling::placement::{ExcludedNodes, place};
+use crate::engine::scheduling::placement::unranked;
 use crate::package::{On, Package};
 
 /// Saves what a rollback must restore besides the definition. `None` if the stored definition is not known to work.
@@ -105,5 +105,5 @@ fn is_placeable(state: &State, entry: &PackageEntry) -> bool {
     if has_eligible_node && unmet_dependency(state, entry).is_some() {
         return true;
     }
-    !place(state, entry, &ExcludedNodes::default()).candidates.is_empty()
+    !unranked(state, entry).candidates.is_empty()
 }

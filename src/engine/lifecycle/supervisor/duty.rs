@@ -6,7 +6,7 @@ use crate::engine::lifecycle::rollout::{self, Stage, Target};
 use crate::engine::model::state::{Desired, Eligibility, PackageEntry, State};
 use crate::engine::reporting::reason::Reason;
 use crate::engine::scheduling::dependencies::{parted, stops_first, unmet_dependency};
-use crate::engine::scheduling::placement::{ExcludedNodes, cannot_serve, eligible, place};
+use crate::engine::scheduling::placement::{cannot_serve, eligible, unranked};
 use crate::engine::{LogIndex, NodeId, SessionId, Token};
 use crate::package::{NodeName, On, Package, Resource};
 
@@ -215,7 +215,7 @@ pub(crate) fn reason_to_leave(state: &State, node: NodeId, entry: &PackageEntry)
     if stops && in_maintenance(state, entry) {
         return Some(format!("{name} is shutting down during maintenance"));
     }
-    if stops && place(state, entry, &ExcludedNodes::default()).candidates.is_empty() {
+    if stops && unranked(state, entry).candidates.is_empty() {
         return Some(format!("{name} is shutting down, and no other node can take over"));
     }
     eligible(entry, name).err().map(|why| format!("{name} {why}"))

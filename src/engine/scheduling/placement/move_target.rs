@@ -1,15 +1,16 @@
 //! Chooses the target of a move that an operator has requested, or explains why there is none.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use itertools::Itertools;
 
 use super::{Candidate, ExcludedNodes, Obstacle, Placement, place, place_among};
-use crate::engine::model::state::{Ownership, PackageEntry, State};
+use crate::engine::model::state::{Desired, Ownership, PackageEntry, State};
 use crate::engine::reporting::reason::Reason;
 use crate::engine::scheduling::occupancy::Occupancy;
 use crate::engine::scheduling::planner::displacement;
-use crate::engine::scheduling::preflight::targets;
+use crate::engine::scheduling::preflight::{targets, targets_among};
 use crate::engine::{Command, NodeId, Rejected, Token};
 use crate::package::{NodeName, PackageName};
 
@@ -113,6 +114,19 @@ pub(crate) fn choose_or_displace(
     Ok(Choice { command, from, to })
 }
 
+/// Each package with each node to which it could be moved without force.
+pub(crate) fn possible_moves(state: &State, barred: &ExcludedNodes) -> BTreeSet<(PackageName, NodeName)> {
+    let occupancy = Occupancy::of(state);
+    let mut moves = BTreeSet::new();
+    for (package, entry) in &state.packages {
+        let is_managed = entry.desired == Desired::Running && state.maintenance.of(package).is_none();
+        let Some(owner) = entry.owner.as_ref().filter(|_| is_managed) else { continue };
+        let candidates = safe_targets(targets_among(state, entry, barred, &occupancy), owner).candidates;
+        moves.extend(candidates.into_iter().filter(|to| to.node != owner.node).map(|to| (package.clone(), to.name)));
+    }
+    moves
+}
+
 /// The package and its owner.
 fn owned<'s>(state: &'s State, package: &PackageName) -> Result<(&'s PackageEntry, &'s Ownership), Refusal> {
     let entry = state.packages.get(package).ok_or_else(|| Refusal::UnknownPackage { package: package.clone() })?;
@@ -130,7 +144,8 @@ fn choose_candidate(
 ) -> Result<Choice, Box<NoTarget>> {
     let package = request.package.clone();
     let from = node_name(state, owner.node);
-    let placement = if request.force { place(state, entry, barred) } else { safe_targets(state, barred, entry, owner) };
+    let placement =
+        if request.force { place(state, entry, barred) } else { safe_targets(targets(state, entry, barred), owner) };
     if let Some(target) = request.best_match(&placement, owner) {
         let why = request.reason(state, owner, &target.name);
         let command = Command::MovePackage { package, token: owner.token, to: target.node, why };
@@ -146,9 +161,8 @@ fn choose_candidate(
     Err(Box::new(NoTarget { package, cause, remedies }))
 }
 
-/// The nodes that pass the preflight and, if the owner can serve clients, can do so too.
-fn safe_targets(state: &State, barred: &ExcludedNodes, entry: &PackageEntry, owner: &Ownership) -> Placement {
-    let placement = targets(state, entry, barred);
+/// Those of the nodes that have passed the preflight that can serve clients, or all of them if the owner cannot.
+fn safe_targets(placement: Placement, owner: &Ownership) -> Placement {
     let owner_can_serve = placement.candidates.iter().any(|to| to.node == owner.node && to.cannot_serve.is_none());
     if owner_can_serve { placement.answered_only() } else { placement }
 }
@@ -237,6 +251,7 @@ mod tests {
     use crate::engine::model::command::Entry;
     use crate::engine::model::state::Eligibility;
     use crate::engine::scheduling::fixtures::{cluster, package};
+    use crate::engine::scheduling::maintenance::Scope;
     use crate::engine::scheduling::placement::Ruled;
     use crate::engine::{Level, LogIndex, Reply, SessionId, WallMillis, apply};
     use crate::package::Constraints;
@@ -304,6 +319,20 @@ mod tests {
         let refusal = move_p1(&state, false).unwrap_err().to_string();
         assert!(refusal.ends_with("/x is missing); use --force to try anyway"), "{refusal}");
         assert_eq!(move_p1(&state, true).unwrap().to, name("n2"));
+    }
+
+    #[test]
+    fn the_possible_moves_are_those_that_need_no_force() {
+        let moves = |state: &State| {
+            possible_moves(state, &ExcludedNodes::default()).iter().map(|(it, to)| format!("{it} to {to}")).join(", ")
+        };
+        assert_eq!(moves(&two_packages(Level::PROGRAM, 4)), "");
+        let mut state = two_packages(Level::PROGRAM, 8);
+        assert_eq!(moves(&state), "p1 to n2, p2 to n1");
+        state.set_readiness(&PackageName::new("p2").unwrap(), NodeId(1), Some("/x is missing".to_owned()));
+        assert_eq!(moves(&state), "p1 to n2");
+        submit(&mut state, Command::BeginMaintenance { scope: Scope::Package(p1()), until: None });
+        assert_eq!(moves(&state), "");
     }
 
     #[test]

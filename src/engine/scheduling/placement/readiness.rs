@@ -78,6 +78,9 @@ pub(crate) struct ReadinessView {
     pub verdict: Verdict,
     /// The current definition has run on the node. A service that runs on every node has, without owning its addresses.
     pub has_run: bool,
+    /// Whether `pkgctl move` would accept the node as its target. It is set only on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can_move: Option<bool>,
 }
 
 impl Evidence {
@@ -153,6 +156,7 @@ pub(crate) fn verdicts(state: &State) -> Vec<ReadinessView> {
                     has_run: (is_running && owner == Some(*id))
                         || ran == Some(&entry.revision)
                         || runs_whole_service(state, entry, *id),
+                    can_move: None,
                 });
             }
         }

@@ -17,6 +17,7 @@ use nix::unistd::Pid;
 use crate::engine::BootTime;
 use crate::host::clock::boot_now;
 use crate::host::process::{Process, pid_of};
+use crate::host::procfs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// These kill their child two seconds after a signal, so the child is signalled instead.
@@ -201,10 +202,8 @@ impl ProcessTree {
 
     fn read() -> BTreeMap<i32, Vec<i32>> {
         let mut children = BTreeMap::<i32, Vec<i32>>::new();
-        for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            if let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok())
-                && let Some(parent) = parent(pid)
-            {
+        for pid in procfs::pids().into_iter().map(Pid::as_raw) {
+            if let Some(parent) = parent(pid) {
                 children.entry(parent).or_default().push(pid);
             }
         }
