@@ -142,7 +142,8 @@ fn a_takeover_fails_while_the_new_server_loads_other_files() {
     on(&cache.bench, "n1", &format!("cd /run/cache && rm server && printf %s '{wrapper}' >server && chmod 755 server"));
     expect(cache.init(&cache.definition(), ""), 0, "is stored");
 
-    expect(cache.ctl("replica seed testpkg1 --from n1"), 1, "has saved 2 keys");
+    // The number of saved keys varies, because the test's client can write between the start of the address and the takeover.
+    expect(cache.ctl("replica seed testpkg1 --from n1"), 1, "but its successor has loaded 0");
     on(&cache.bench, "n1", &format!("grep -q origin {DATA}/dump.rdb"));
     assert!(cache.client.query::<()>(floating_address(0), "PING").is_err());
 
