@@ -361,11 +361,11 @@ impl Leashes {
                     let report = self.commands.ended(number, op, Err(fault.to_string()));
                     report.unwrap_or_else(|| ProgramEvent::Failed { why: fault.to_string() })
                 }
-                LeashEvent::Exited { op, exit, left_others } => {
+                LeashEvent::Exited { op, exit, left_others, is_empty } => {
                     let report = self.commands.ended(number, op, Ok(exit));
                     if let (None, Some(withheld)) = (&report, self.stopping.get_mut(&number)) {
                         *withheld = Some(exit);
-                        self.stops.main_exited(number);
+                        self.stops.main_exited(number, is_empty);
                         continue;
                     }
                     report.unwrap_or(ProgramEvent::Exited { exit, left_others })

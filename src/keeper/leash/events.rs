@@ -37,6 +37,8 @@ pub enum LeashEvent {
         exit: Exit,
         /// Other processes were still running.
         left_others: bool,
+        /// The leash is known to have no process left.
+        is_empty: bool,
     },
     /// The leash failed and is being killed. [`LeashEvent::Gone`] follows.
     Failed(LeashError),
@@ -152,9 +154,9 @@ impl Leash {
                 self.events.push_back(LeashEvent::Started { op: OpId(op), pid });
             }
             FromInit::Refused { op, fault } => self.events.push_back(LeashEvent::Refused { op: OpId(op), fault }),
-            FromInit::Exited { op, exit, left_others } => {
+            FromInit::Exited { op, exit, left_others, is_empty } => {
                 self.running.remove(&OpId(op));
-                self.events.push_back(LeashEvent::Exited { op: OpId(op), exit, left_others });
+                self.events.push_back(LeashEvent::Exited { op: OpId(op), exit, left_others, is_empty });
             }
             FromInit::Fault { step, errno } => return Err(LeashError::setup(step, errno)),
         }

@@ -165,8 +165,12 @@ impl Operations {
             }
         }
         // Orphans are reparented to this process.
-        let left_others = self.launching.is_empty() && self.running.is_empty() && has_children();
-        exits.into_iter().try_for_each(|(op, exit)| send_to_keeper(exec, &FromInit::Exited { op, exit, left_others }))
+        let is_empty = !has_children();
+        let left_others = self.launching.is_empty() && self.running.is_empty() && !is_empty;
+        for (op, exit) in exits {
+            send_to_keeper(exec, &FromInit::Exited { op, exit, left_others, is_empty })?;
+        }
+        Ok(())
     }
 }
 

@@ -76,6 +76,9 @@ pub enum FromInit {
         exit: Exit,
         /// Orphaned processes are still running.
         left_others: bool,
+        /// No process remains. The leashes of release 0.7.0 do not report this.
+        #[serde(default)]
+        is_empty: bool,
     },
     /// Init failed and is exiting.
     Fault { step: SetupStep, errno: i32 },

@@ -191,7 +191,10 @@ pub fn leash_seeds() -> Vec<Vec<u8>> {
         with_selector(0, &codec::encode(&FromLeash::Init { fifo: true })),
         with_selector(1, &codec::encode(&exec)),
         with_selector(2, &codec::encode(&FromInit::Ready { random_pids: true, fifo: false })),
-        with_selector(2, &codec::encode(&FromInit::Exited { op: 1, exit: Exit::Signal(9), left_others: true })),
+        with_selector(
+            2,
+            &codec::encode(&FromInit::Exited { op: 1, exit: Exit::Signal(9), left_others: true, is_empty: false }),
+        ),
         with_selector(3, &deadline_bytes(BootTime(1))),
     ]
 }

@@ -340,7 +340,8 @@ fn an_exit_reports_whether_processes_remain() {
         let spec = bench.spec(&["/bin/sh", "-c", script]);
         bench.start(&spec);
         let exited = bench.next();
-        assert_matches!(exited, LeashEvent::Exited { exit: Exit::Code(0), left_others, .. } if left_others == left,
+        assert_matches!(exited, LeashEvent::Exited { exit: Exit::Code(0), left_others, is_empty, .. }
+            if left_others == left && is_empty != left,
             "{script}: {exited:?}");
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Stops(Sender<(u64, Message)>);
 
 enum Message {
     Begin(Stop, Member),
-    MainExited,
+    MainExited { is_empty: bool },
 }
 
 impl Stops {
@@ -61,9 +61,9 @@ impl Stops {
     }
 
     /// Makes the thread signal the remaining processes, and kill the leash once they have exited.
-    pub(super) fn main_exited(&self, leash: u64) {
+    pub(super) fn main_exited(&self, leash: u64, is_empty: bool) {
         // Without the thread the timeout ends the leash.
-        let _ = self.0.send((leash, Message::MainExited));
+        let _ = self.0.send((leash, Message::MainExited { is_empty }));
     }
 }
 
@@ -84,7 +84,13 @@ fn serve(messages: &Receiver<(u64, Message)>) {
                     stop.deliver(main, stop.signal, &tree);
                     stops.insert(leash, stop);
                 }
-                Message::MainExited => {
+                // The usual case needs no pass over /proc.
+                Message::MainExited { is_empty: true } => {
+                    if let Some(stop) = stops.remove(&leash) {
+                        let _ = stop.init.process.kill();
+                    }
+                }
+                Message::MainExited { is_empty: false } => {
                     if let Some(stop) = stops.get_mut(&leash) {
                         (stop.has_main_exited, stop.poll_at) = (true, boot_now());
                     }
