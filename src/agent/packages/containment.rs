@@ -29,11 +29,16 @@ const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 const INTERVAL_PER_PROCESS: Duration = Duration::from_millis(20);
 const INTERVAL_PER_RESOURCE: Duration = Duration::from_millis(200);
+/// An inspection reads all processes, and every start or stop requests one. A pause lets many of those share the next one.
+const PAUSE_PER_RESOURCE: Duration = Duration::from_millis(6);
+/// Far below the time in which an escape still fails a start.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// When to inspect next.
 #[derive(Default)]
 pub(super) struct Inspections {
     due: Option<VoterTime>,
+    paused_until: VoterTime,
     is_running: bool,
     /// The level and the newest definition, a change of which calls for an inspection.
     definitions: Option<(Level, Option<LogIndex>)>,
@@ -43,6 +48,28 @@ impl Inspections {
     /// Requests an inspection because a resource has started or ended.
     pub(super) fn soon(&mut self, now: VoterTime) {
         self.by(now + SOON);
+    }
+
+    /// Requests an inspection without a pause, because services may have outlasted their lease.
+    pub(super) fn urgently(&mut self, now: VoterTime) {
+        self.paused_until = now;
+        self.soon(now);
+    }
+
+    /// When the next inspection may begin.
+    fn next(&self) -> Option<VoterTime> {
+        self.due.filter(|_| !self.is_running).map(|due| due.max(self.paused_until))
+    }
+
+    /// Returns whether an inspection must begin now.
+    fn begin(&mut self, now: VoterTime, resources: impl FnOnce() -> usize) -> bool {
+        if self.next().is_none_or(|next| now < next) {
+            return false;
+        }
+        self.due = None;
+        self.is_running = true;
+        self.paused_until = now + PAUSE_MAX.min(PAUSE_PER_RESOURCE * u32::try_from(resources()).unwrap_or(u32::MAX));
+        true
     }
 
     fn by(&mut self, at: VoterTime) {
@@ -61,10 +88,8 @@ impl<P: Platform> LocalPackages<P> {
                 inspections.soon(pass.now);
             }
         }
-        let is_due = !inspections.is_running && inspections.due.take_if(|due| *due <= pass.now).is_some();
-        inspections.is_running |= is_due;
-        let next = if inspections.is_running { None } else { inspections.due };
-        self.cx.schedule().set(Timer::Inspection, next);
+        let is_due = inspections.begin(pass.now, || inspector.instances().with(|all| all.len()));
+        self.cx.schedule().set(Timer::Inspection, inspections.next());
         if !is_due {
             return;
         }
@@ -265,4 +290,29 @@ fn listed(state: &State, me: NodeId) -> Vec<Listed> {
         );
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_resources_delay_an_inspection_and_not_after_a_lost_lease() {
+        let start = VoterTime::from_millis(1000);
+        let after_one = |resources| {
+            let mut inspections = Inspections::default();
+            inspections.by(start);
+            assert!(inspections.begin(start, || resources));
+            inspections.soon(start);
+            assert_eq!(inspections.next(), None);
+            inspections.is_running = false;
+            inspections
+        };
+        assert_eq!(after_one(50).next(), Some(start + SOON));
+        let mut busy = after_one(1000);
+        assert_eq!(busy.next(), Some(start + PAUSE_MAX));
+        assert!(!busy.begin(start + SOON, || 1000));
+        busy.urgently(start);
+        assert!(busy.begin(start + SOON, || 1000));
+    }
 }

@@ -271,7 +271,7 @@ impl<P: Platform> LocalPackages<P> {
         for (_, runner) in self.runners.iter_mut().filter(|(part, _)| part.on == on) {
             runner.session_over(session, now);
         }
-        self.inspections.soon(now);
+        self.inspections.urgently(now);
         self.cx.schedule().mark_all();
     }
 
