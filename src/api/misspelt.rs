@@ -1,5 +1,7 @@
 //! Suggests the package or node that a misspelt name stands for.
 
+use itertools::Itertools;
+
 use crate::engine::access::operator::Grant;
 use crate::engine::model::state::State;
 
@@ -41,11 +43,10 @@ fn nearest<'k>(given: &str, known: &[&'k str]) -> Option<&'k str> {
         return None;
     }
     let given = given.to_lowercase();
-    let distance = |name: &str| strsim::osa_distance(&given, &name.to_lowercase());
-    let least = known.iter().copied().map(distance).min()?;
-    let closest: Vec<&str> = known.iter().copied().filter(|name| distance(name) == least).collect();
+    let distances = known.iter().map(|name| (*name, strsim::osa_distance(&given, &name.to_lowercase())));
+    let closest = distances.min_set_by_key(|(_, distance)| *distance);
     // Names are often numbered, and `n9` says nothing about whether `n1` or `n2` was meant.
-    let [meant] = closest[..] else { return None };
+    let [(meant, least)] = closest[..] else { return None };
     let length = meant.len().min(given.len());
     (least < length && least <= 1 + length / 5).then_some(meant)
 }

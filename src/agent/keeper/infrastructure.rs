@@ -48,7 +48,7 @@ impl<P: Platform> KeeperConnection<P> {
         if !pass.is_current || !self.is_supported() {
             return;
         }
-        if pass.changed.is_all() {
+        if pass.changed.affects_configuration() {
             self.infrastructure.listed = self.cx.read(hosts);
             self.infrastructure.needs_addresses = self.cx.read(uses_source_for);
         }

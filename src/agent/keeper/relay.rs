@@ -80,7 +80,7 @@ impl<P: Platform> KeeperConnection<P> {
 
     /// Sends the messages that depend on the members and on all definitions.
     pub(crate) fn relay_cluster(&mut self, pass: &Pass) {
-        if pass.changed.is_all() {
+        if pass.changed.affects_configuration() {
             self.configure();
         }
         self.relay_infrastructure(pass);

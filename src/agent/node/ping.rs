@@ -59,7 +59,7 @@ impl<P: Platform> NodeReports<P> {
     /// Begins the next round when the previous one has ended.
     pub(super) fn ping(&mut self, pass: &Pass) {
         let pings = &mut self.pings;
-        if pass.changed.is_all() {
+        if pass.changed.affects_configuration() {
             pings.targets = self.cx.read(|state| ping_targets(state, self.cx.me).collect());
         }
         if pings.is_in_progress {

@@ -82,7 +82,7 @@ impl<P: Platform> LocalPackages<P> {
     pub(super) fn inspect(&mut self, pass: &Pass, keeper: &KeeperConnection<P>) {
         let Some(inspector) = self.cx.platform.inspector() else { return };
         let inspections = &mut self.inspections;
-        if pass.changed.is_all() {
+        if pass.changed.affects_configuration() {
             let definitions = self.cx.read(|state| (state.level, state.packages.values().map(|it| it.revision).max()));
             if inspections.definitions.replace(definitions) != Some(definitions) {
                 inspections.soon(pass.now);

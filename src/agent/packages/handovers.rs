@@ -29,7 +29,7 @@ struct Held {
 
 impl Handovers {
     pub(super) fn update(&mut self, state: &State, me: NodeId, changed: &Changed, now: VoterTime) {
-        if changed.is_all() {
+        if changed.affects_configuration() {
             // An owner that failed before releasing a package may have left its addresses behind.
             self.held.retain(|name, held| state.packages.contains_key(name) && state.sessions.contains_key(&held.by));
         }

@@ -95,7 +95,7 @@ impl<P: Platform> LocalPackages<P> {
     /// Ends the owner's hooks once the lease is lost, and reports new results.
     pub(super) fn follow_hook_runs(&self, pass: &Pass) {
         let roles = &self.cx.keeper_host.ops.roles;
-        if pass.changed.is_all() {
+        if pass.changed.affects_configuration() {
             self.cx.read(|state| roles.forget_deleted(state));
         }
         let has_lost_lease = |own: Option<SessionId>, current| own.is_some() && own != current;

@@ -43,7 +43,7 @@ impl<P: Platform> LocalPackages<P> {
         if bindings.verify_at.take_if(|at| *at <= pass.now).is_some() {
             bindings.bound = None;
         }
-        if pass.changed.is_all() || bindings.bound.is_none() {
+        if pass.changed.affects_configuration() || bindings.bound.is_none() {
             bindings.wanted = self.cx.read(|state| units(state, self.cx.me, self.cx.platform.inspector()));
         }
         if bindings.bound.as_ref() == Some(&bindings.wanted) {

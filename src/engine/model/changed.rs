@@ -15,14 +15,17 @@ const NAMES_MAX: usize = 4096;
 pub(crate) struct Changed {
     is_all: bool,
     names: BTreeSet<PackageName>,
+    /// Some of the packages are new or deleted.
+    has_definitions: bool,
 }
 
 impl Changed {
-    /// Stands for a change of the cluster or of a definition.
-    pub(crate) const ALL: Self = Self { is_all: true, names: BTreeSet::new() };
+    /// Stands for a change of the cluster, or an update of a definition.
+    pub(crate) const ALL: Self = Self { is_all: true, names: BTreeSet::new(), has_definitions: true };
 
-    pub(crate) fn is_all(&self) -> bool {
-        self.is_all
+    /// Whether anything that is derived from the members or from the definitions may be outdated.
+    pub(crate) fn affects_configuration(&self) -> bool {
+        self.has_definitions
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -52,11 +55,17 @@ impl Changed {
         }
     }
 
+    fn add_definition(&mut self, package: &PackageName) {
+        self.has_definitions = true;
+        self.add(package);
+    }
+
     pub(crate) fn merge(&mut self, mut other: Self) {
         if self.is_all || other.is_all {
             *self = Self::ALL;
         } else {
             self.names.append(&mut other.names);
+            self.has_definitions |= other.has_definitions;
         }
     }
 
@@ -81,6 +90,9 @@ impl Changed {
             | Command::RunPackage { package, .. }
             | Command::ReportLocalHealth { package, .. }
             | Command::StopPackage { package, .. } => self.add(package),
+            // A package is halted when it is created or deleted, and nothing depends on it then.
+            Command::DefinePackage { definition, replaces: None } => self.add_definition(&definition.name),
+            Command::DeletePackage { package, .. } => self.add_definition(package),
             // This is correct for any command, and only slower.
             _ => *self = Self::ALL,
         }
