@@ -26,8 +26,8 @@ use crate::net::removed::{RemovalNotice, Removed};
 use crate::net::tls::{self, ClientStream, Service};
 use crate::raft::peers::{PeerCall, PeerError};
 
-/// Idle connections kept.
-const IDLE_MAX: usize = 4;
+/// Idle connections kept. With fewer, the concurrent checks of `doctor` and Raft's own calls repeat TLS handshakes.
+const IDLE_MAX: usize = 8;
 /// Concurrent connection attempts.
 const CONNECTING_MAX: usize = 2;
 /// Calls that may wait for a connection.

@@ -90,20 +90,19 @@ impl Survey {
                 let what = format!("the loss of {owner}");
                 losses.insert(owner.clone(), get(client, target, &what, &mut gaps).await);
             }
-            for name in active(&status).map(|view| &view.name) {
-                match client.get::<PackageDetail>(Route::Package.of(&name)).await {
+            let check = async |view: &PackageView| {
+                let stored = client.get::<PackageDetail>(Route::Package.of(&view.name)).await;
+                let target = Route::CheckPackage.of(&view.name);
+                (view.name.clone(), stored, client.call(target, &CheckRequest::default()).await)
+            };
+            let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
+            while let Some((name, stored, result)) = results.next().await {
+                match stored {
                     Ok(stored) => {
                         apart_from.insert(name.clone(), stored.definition.constraints.apart_from.into_iter().collect());
                     }
                     Err(failed) => gaps.add(&format!("the constraints of package '{name}'"), &failed),
                 }
-            }
-            let check = async |view: &PackageView| {
-                let target = Route::CheckPackage.of(&view.name);
-                (view.name.clone(), client.call(target, &CheckRequest::default()).await)
-            };
-            let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
-            while let Some((name, result)) = results.next().await {
                 match result {
                     Ok(nodes) => drop(checks.insert(name, nodes)),
                     Err(failed) => gaps.add(&format!("package '{name}'"), &failed),

@@ -6,7 +6,7 @@ use crate::engine::model::state::PackageEntry;
 use crate::engine::scheduling::dependencies::colocated_bases;
 use crate::engine::{NodeId, State};
 use crate::package::probe::{Listener, NodeRole, Probe, probes};
-use crate::package::{Occasion, Package, Prerequisite, Requirement, ResourceName, needs};
+use crate::package::{Occasion, Package, Prerequisite, Requirement, Resource, ResourceName, needs};
 
 /// The addresses, mounts and ports that a node's own packages hold. They are no obstacle there.
 #[derive(Default)]
@@ -21,21 +21,23 @@ impl Held {
     pub(crate) fn by(state: &State, node: NodeId, occasion: Occasion) -> Self {
         let mut held = Self::default();
         for entry in state.packages.values().filter(|entry| entry.is_owned_by(node)) {
-            for need in needs(&entry.definition) {
-                match need.prerequisite() {
-                    Some(Prerequisite::FreeAddress(address) | Prerequisite::FreeLinkLocal(address, _)) => {
-                        held.addresses.push(*address);
-                    }
-                    Some(other @ (Prerequisite::Unmounted(_) | Prerequisite::FreePort(_)))
-                        if occasion != Occasion::Request || has_started(entry, &need.resource) =>
-                    {
-                        held.others.push(other.clone());
-                    }
-                    Some(_) | None => {}
-                }
+            for resource in &entry.definition.resources {
+                held.add(resource, || occasion != Occasion::Request || has_started(entry, &resource.name));
             }
         }
         held
+    }
+
+    fn add(&mut self, resource: &Resource, is_in_use: impl Fn() -> bool) {
+        for (_, need) in resource.needs() {
+            match need {
+                Prerequisite::FreeAddress(address) | Prerequisite::FreeLinkLocal(address, _) => {
+                    self.addresses.push(address);
+                }
+                Prerequisite::Unmounted(_) | Prerequisite::FreePort(_) if is_in_use() => self.others.push(need),
+                _ => {}
+            }
+        }
     }
 
     pub(crate) fn has_address(&self, address: IpAddr) -> bool {
