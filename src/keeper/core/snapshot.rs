@@ -43,6 +43,8 @@ pub struct Snapshot {
     voter: Voter,
     released: BTreeMap<PackageName, Token>,
     largest: BTreeMap<PackageName, Token>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dropped_token: Option<Token>,
     /// The number of the last command run in a program's leash.
     last_run: u64,
     /// The active resources, in no particular order.
@@ -115,6 +117,7 @@ impl Core {
             voter: self.voter.clone(),
             released: self.tokens.released().clone(),
             largest: self.tokens.largest().clone(),
+            dropped_token: self.tokens.dropped(),
             last_run: self.runs.last(),
             up,
         })
@@ -134,6 +137,7 @@ impl Core {
             voter,
             released,
             largest,
+            dropped_token,
             last_run,
             up,
         } = snapshot;
@@ -141,7 +145,7 @@ impl Core {
         let (leased, unleased) = up.into_iter().partition(|item: &UpItem| item.place.is_leased());
         let mut core = Self {
             own_session: OwnSession::resume(session, extension.unwrap_or_default(), ended, renew_every, now.holder),
-            tokens: Tokens::resume(released, largest),
+            tokens: Tokens::resume(released, largest, dropped_token),
             holdings: Holdings::resume(leased, unleased),
             runs: Runs::after(last_run),
             two_node,

@@ -5,12 +5,19 @@ use std::collections::BTreeMap;
 
 use crate::engine::Token;
 use crate::engine::lease::{Rule, Rules};
+use crate::engine::model::command::PACKAGES_MAX;
 use crate::package::PackageName;
+
+/// The keeper does not learn of deletions. Beyond this many packages, it drops the lowest released token.
+const RELEASED_MAX: usize = 2 * PACKAGES_MAX;
 
 #[derive(Clone, Debug, Default)]
 pub struct Tokens {
     released: BTreeMap<PackageName, Token>,
     largest: BTreeMap<PackageName, Token>,
+    /// The highest token that was dropped. It counts as released for every package without a record, because all packages
+    /// take their tokens from one rising sequence.
+    dropped: Option<Token>,
     rules: Rules,
 }
 
@@ -21,8 +28,12 @@ impl Tokens {
     }
 
     /// Restores the tokens after an in-place upgrade.
-    pub fn resume(released: BTreeMap<PackageName, Token>, largest: BTreeMap<PackageName, Token>) -> Self {
-        Self { released, largest, ..Self::default() }
+    pub fn resume(
+        released: BTreeMap<PackageName, Token>,
+        largest: BTreeMap<PackageName, Token>,
+        dropped: Option<Token>,
+    ) -> Self {
+        Self { released, largest, dropped, ..Self::default() }
     }
 
     /// Checks the token of a start and records it as seen.
@@ -30,7 +41,8 @@ impl Tokens {
     /// # Errors
     /// The token is stale.
     pub fn admit(&mut self, package: &PackageName, token: Token) -> Result<(), String> {
-        if let Some(released) = self.released.get(package).filter(|released| token <= **released) {
+        let dropped = self.dropped.filter(|_| !self.largest.contains_key(package));
+        if let Some(released) = self.released.get(package).copied().or(dropped).filter(|released| token <= *released) {
             return Err(format!(
                 "fencing token {token} of '{package}' is stale: this node has already released token {released}"
             ));
@@ -53,6 +65,24 @@ impl Tokens {
             let known = map.entry(package.clone()).or_default();
             *known = token.max(*known);
         }
+        if self.released.len() > RELEASED_MAX {
+            self.drop_lowest();
+        }
+    }
+
+    fn drop_lowest(&mut self) {
+        let Some((package, &token)) = self.released.iter().min_by_key(|(_, token)| **token) else { return };
+        let package = package.clone();
+        self.released.remove(&package);
+        // A larger token is in use, and excludes the released one.
+        if self.largest.get(&package) == Some(&token) {
+            self.largest.remove(&package);
+        }
+        self.dropped = self.dropped.max(Some(token));
+    }
+
+    pub fn dropped(&self) -> Option<Token> {
+        self.dropped
     }
 
     /// Released token per package.
@@ -95,5 +125,24 @@ mod tests {
         tokens.release(&p, Token(7));
         tokens.release(&p, Token(3));
         assert!(tokens.admit(&p, Token(7)).is_err());
+    }
+
+    #[test]
+    fn old_records_are_dropped_but_their_tokens_stay_stale_and_a_running_package_can_restart() {
+        let name = |number| PackageName::new(format!("p{number}")).unwrap();
+        let mut tokens = Tokens::default();
+        tokens.release(&name(0), Token(1));
+        tokens.admit(&name(0), Token(2)).unwrap();
+        let deleted = 3..2 * RELEASED_MAX as u64;
+        for number in deleted.clone() {
+            tokens.release(&name(number), Token(number));
+        }
+        assert_eq!([tokens.released().len(), tokens.largest().len()], [RELEASED_MAX, RELEASED_MAX + 1]);
+
+        let mut tokens = Tokens::resume(tokens.released().clone(), tokens.largest().clone(), tokens.dropped());
+        assert!(deleted.clone().all(|number| tokens.admit(&name(number), Token(number)).is_err()));
+        assert!(tokens.admit(&name(0), Token(1)).is_err());
+        assert!(tokens.admit(&name(0), Token(2)).is_ok());
+        assert!(tokens.admit(&name(3), Token(deleted.end)).is_ok());
     }
 }
