@@ -1,6 +1,7 @@
 //! Wrappers around the Linux interfaces that the agent and the keeper use.
 //!
 //! - [`block`], [`mounts`]: block devices and the mount table.
+//! - `allocator`: keeps freed buffers from occupying memory.
 //! - [`clock`]: reads the system clocks.
 //! - [`sched`]: real-time scheduling, memory locking and OOM protection, and resetting them for child programs.
 //! - [`process`]: pidfd handles, which prevent signalling a reused PID.
@@ -34,6 +35,7 @@
 //! - [`arp`], [`nd`]: encoding of address probes and announcements. [`tap`]: the packet socket that carries them.
 //! - `arp_watch`: the packet socket that detects conflicts for addresses that are up.
 
+pub(crate) mod allocator;
 pub mod arp;
 pub(crate) mod arp_ignore;
 pub(crate) mod arp_watch;
