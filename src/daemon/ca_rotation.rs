@@ -27,6 +27,8 @@ use crate::package::NodeName;
 
 /// How often the state is checked. Waking for every log entry would cost more in a busy cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Until it is this node's turn, only a new entry ends the wait.
+const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 /// The identity that the current stage requires of this node.
 struct Turn {
@@ -86,6 +88,10 @@ pub(super) async fn identity_replaced(agent: &Agent<HostPlatform>, credentials: 
                 wait_for_fencing(agent, "the CA rotation").await;
             }
             return;
+        }
+        let (applied, turn) = agent.read(|state| (state.applied, state.ca_rotation_turn()));
+        if turn != Some(agent.me) && outcome.is_ok() {
+            agent.applied_after(applied, IDLE_WAIT).await;
         }
         sleep(POLL_INTERVAL).await;
     }

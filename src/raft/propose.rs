@@ -392,9 +392,9 @@ impl<Rt: AsyncRuntime, P: Peers> Consensus<Rt, P> {
         self.inner.health.fault().map_or_else(|| fatal.to_string(), |fault| fault.to_string())
     }
 
-    /// Waits one heartbeat interval before a retry, which gives a new leader time to announce itself.
+    /// Waits before a retry, which gives a new leader time to announce itself.
     async fn pause(&self, left: Duration) {
-        Rt::sleep(self.profile().heartbeat().min(left)).await;
+        Rt::sleep(self.profile().retry_pause().min(left)).await;
     }
 }
 

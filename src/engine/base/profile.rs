@@ -93,7 +93,7 @@ impl Profile {
     /// Raft's heartbeat interval.
     pub fn heartbeat(self) -> Duration {
         Duration::from_millis(match self {
-            Profile::Default => 50,
+            Profile::Default => 100,
             Profile::Fast => 15,
             Profile::Fastest => 9,
             Profile::Vm => 120,
@@ -101,7 +101,12 @@ impl Profile {
         })
     }
 
-    /// The interval in a cluster with or without a witness. A heartbeat times out when the next one is due, and the
+    /// The pause before Raft tries a member again, or looks for a new leader again.
+    pub(crate) fn retry_pause(self) -> Duration {
+        self.election().0 / 3
+    }
+
+    /// The heartbeat interval in a cluster with or without a witness. A heartbeat times out when the next one is due, and the
     /// quorum may depend on a distant witness.
     pub(crate) fn heartbeat_with(self, witness: bool) -> Duration {
         let longer = (self.election().0 * 4 / 5).min(WITNESS_HEARTBEAT_MAX);

@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(bearable, [Profile::Default, Profile::Vm, Profile::Wan]);
         let absent = [good[0].clone(), (NodeName::new("n2").unwrap(), None)];
         assert!(advise(false, &absent).iter().all(|advice| advice.against == ["n2 was not measured"]));
-        let far = [node("n1", 4, true, 70, 3)];
+        let far = [node("n1", 4, true, 110, 3)];
         let bearable = advise(false, &far).into_iter().find(|one| one.against.is_empty()).unwrap().profile;
         assert_eq!(bearable, Profile::Vm);
         let with_witness = advise(true, &far).into_iter().find(|one| one.against.is_empty());

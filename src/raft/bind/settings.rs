@@ -31,12 +31,12 @@ pub(crate) fn quiet_after_restart(profile: Profile) -> Duration {
 /// When the profile's intervals contradict one another.
 pub fn settings(profile: Profile, witness: bool, cluster: String, quiet: bool) -> Result<Arc<Config>, ConfigError> {
     let (min, max) = profile.election();
-    let heartbeat = millis(profile.heartbeat_with(witness));
+    let pause = millis(profile.retry_pause());
     let config = Config {
         cluster_name: cluster,
         election_timeout_min: millis(min),
         election_timeout_max: millis(max),
-        heartbeat_interval: heartbeat,
+        heartbeat_interval: millis(profile.heartbeat_with(witness)),
         max_payload_entries: APPEND_ENTRIES,
         max_append_entries: Some(WRITE_ENTRIES),
         replication_lag_threshold: BEHIND_MAX,
@@ -51,8 +51,8 @@ pub fn settings(profile: Profile, witness: bool, cluster: String, quiet: bool) -
         quorum_loss_probe_interval: Some(2 * millis(max)),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
-        // Reconnect to a returning node within a heartbeat interval instead of the default second.
-        backoff: Some(format!("{heartbeat}ms {heartbeat}ms {heartbeat}ms")),
+        // Reconnect to a returning node sooner than after the default second.
+        backoff: Some(format!("{pause}ms {pause}ms {pause}ms")),
         ..Config::default()
     };
     config.validate().map(Arc::new)
