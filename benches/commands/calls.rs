@@ -1,24 +1,25 @@
 //! The measured calls, in the order of a cluster's life.
 //!
-//! Commands whose work is independent of the packages, or needs hardware or replicated data, are left out.
+//! Left out are the commands that are interactive, replace a node's processes, or need hardware or replicated data.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Cost};
-use crate::nodes::retry;
+use crate::nodes::{pkgctl, retry};
 use crate::packages;
 
 /// A read counts with its cheapest run.
 const READ_RUNS: usize = 3;
 
-const READS: [&str; 25] = [
+const READS: &[&str] = &[
     "status",
     "status --json",
     "status --check",
     "status p0",
     "list",
     "show p0",
+    "show p0 --revisions",
     "why p0",
     "logs p0",
     "history",
@@ -30,8 +31,11 @@ const READS: [&str; 25] = [
     "plan --worst",
     "plan p0 -f packages/p0.toml",
     "apply packages --dry-run",
+    "sync p0 --from n1 --dry-run",
     "maintenance",
     "cluster status",
+    "cluster clients",
+    "cluster two-node status",
     "node list",
     "node roll --dry-run -- true",
     "replica status",
@@ -40,11 +44,14 @@ const READS: [&str; 25] = [
     "doctor",
 ];
 
-const CHANGES: [&str; 18] = [
+const CHANGES: &[&str] = &[
     "move p0",
     "restart p0",
     "stop p0",
     "run p0",
+    "reload p0 --signal WINCH",
+    "drill p0 --target 60s --yes-i-know p0",
+    "sync p0 --from n1 --yes",
     "edit p0",
     "init p0 -f packages/p0.toml --update",
     "maintenance on p0",
@@ -53,8 +60,20 @@ const CHANGES: [&str; 18] = [
     "maintenance off --all",
     "node set n1 memory=100000",
     "kv set key value",
+    "kv get key",
+    "kv list",
+    "kv save -o keys",
+    "kv unset key",
+    "cluster token",
+    "cluster client user --role viewer",
+    "cluster role user admin",
+    "cluster revoke user",
     "cluster backup backup",
     "cluster rotate-key",
+    "fence set n3 --agent /bin/true --unchecked",
+    "fence show n3",
+    "fence delete n3",
+    "raft step-down",
     "node drain n1",
     "node undrain n1",
     "node roll -- true",
@@ -88,6 +107,8 @@ pub fn measure(cluster: &Cluster, size: usize, seed: u64, fills_history: bool) -
     for line in READS {
         record(line, READ_RUNS, &|| command(line))?;
     }
+    // It must run in the owner's namespaces.
+    record("exec p0 -- true", READ_RUNS, &|| pkgctl(&cluster.lab, "n1", &["exec", "p0", "--", "true"]).map(drop))?;
     for route in reading_routes(cluster)? {
         let name = if route.starts_with("/v1/packages/") { "p0" } else { "n1" };
         let path = route.replace("{name}", name).replace("{key}", "key");
@@ -97,19 +118,23 @@ pub fn measure(cluster: &Cluster, size: usize, seed: u64, fills_history: bool) -
         until_running(cluster, size)?;
         record(line, 1, &|| command(line))?;
     }
-    packages::write(&cluster.package_directory(), "last", 1, seed)?;
+    packages::write_one_program(&cluster.package_directory())?;
     record("apply --prune", 1, &|| command("apply packages --prune"))?;
+    record("cluster restore", 1, &|| command("cluster restore backup --keep-existing"))?;
     Ok(costs)
 }
 
 pub fn until_running(cluster: &Cluster, count: usize) -> Result<()> {
     retry(|| {
-        let status: Value = serde_json::from_str(&cluster.request("GET", "/v1/status", "")?)?;
-        let packages = status["packages"].as_array().into_iter().flatten();
-        let running = packages.filter(|package| package["state"] == "running").count();
+        let running = count_packages(cluster, |package| package["state"] == "running")?;
         ensure!(running >= count, "only {running} of {count} packages run");
         Ok(())
     })
+}
+
+pub fn count_packages(cluster: &Cluster, is_counted: impl Fn(&Value) -> bool) -> Result<usize> {
+    let status: Value = serde_json::from_str(&cluster.request("GET", "/v1/status", "")?)?;
+    Ok(status["packages"].as_array().into_iter().flatten().filter(|package| is_counted(package)).count())
 }
 
 /// From the API's description, so that new routes are measured too. The commands above use the routes that change something.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use test_support::pause;
 
-use crate::calls::until_running;
+use crate::calls::{count_packages, until_running};
 use crate::cluster::{Cluster, NODES};
 use crate::packages;
 
@@ -26,7 +26,8 @@ pub fn run(cluster: &Cluster, rounds: usize, seed: u64) -> Result<()> {
         cluster.command(&format!("run {}", names.join(" ")))?;
         for node in NODES {
             until_running(cluster, PACKAGES)?;
-            moves += cluster.command(&format!("node drain {node}"))?.matches("moved from").count();
+            moves += count_packages(cluster, |package| package["owner"] == node)?;
+            cluster.command(&format!("node drain {node}"))?;
             cluster.command(&format!("node undrain {node}"))?;
         }
         cluster.command("halt --all")?;

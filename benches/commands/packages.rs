@@ -37,19 +37,25 @@ pub fn write(directory: &Path, prefix: &str, count: usize, seed: u64) -> Result<
             1 + number % 250
         );
         let port = format!("[[resource]]\nkind = 'health_port'\nport = {}\n", 20_000 + number);
+        let file = directory.join(format!("{name}.toml"));
         let resources = match (number, random.below(10)) {
-            (0, _) | (_, 0..5) => address + PROGRAM,
+            // `sync` needs a file.
+            (0, _) => format!("{address}{PROGRAM}compare_files = [{file:?}]\n"),
+            (_, 0..5) => address + PROGRAM,
             (_, 5..8) => PROGRAM.to_owned(),
             (_, 8) => address,
             _ => PROGRAM.to_owned() + &port,
         };
-        fs::write(
-            directory.join(format!("{name}.toml")),
-            format!("name = '{name}'\nnodes = {nodes:?}\n{constraint}\n{resources}"),
-        )?;
+        fs::write(file, format!("name = '{name}'\nnodes = {nodes:?}\n{constraint}\n{resources}"))?;
         names.push(name);
     }
     Ok(names)
+}
+
+/// Replaces the directory's files with a package that conflicts with none of the others.
+pub fn write_one_program(directory: &Path) -> Result<()> {
+    clear(directory)?;
+    Ok(fs::write(directory.join("last.toml"), format!("name = 'last'\nnodes = {NODES:?}\n{PROGRAM}"))?)
 }
 
 fn clear(directory: &Path) -> Result<()> {
