@@ -1,4 +1,4 @@
-//! The baseline: keepalived with VRRPv3 and adverts every 100 ms, in the same lab and under the same observer.
+//! The baseline: keepalived in the same lab and under the same observer.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -18,9 +18,44 @@ const PROGRAM: &str = "/usr/sbin/keepalived";
 pub const NODES: [&str; 2] = ["n1", "n2"];
 const PORT: u16 = 8080;
 const WITHIN: Duration = Duration::from_secs(30);
-/// How long the owner serves before it fails. Each run adds a little, so that the faults are spread over the advert interval.
-const SERVES_FOR: Duration = Duration::from_secs(2);
-const STAGGER: Duration = Duration::from_millis(37);
+/// How long the owner serves before it fails. Each run adds to it, so that the faults are spread over any advert interval.
+pub const SERVES_FOR: Duration = Duration::from_secs(2);
+const STAGGER: Duration = Duration::from_millis(237);
+
+/// keepalived's timing.
+#[derive(Clone, Copy)]
+pub enum Setting {
+    /// VRRPv2 with priority 100, and an advert every second.
+    Default,
+    /// VRRPv3 with this interval between adverts.
+    Adverts(Duration),
+    /// The same with real-time scheduling and locked memory, which pkgctl's keeper has too.
+    RealTime(Duration),
+}
+
+impl Setting {
+    /// For the figures that name no other.
+    pub const USUAL: Self = Self::Adverts(Duration::from_millis(100));
+
+    fn configuration(self) -> String {
+        // Priority 200 gives a skew time of 0.22 intervals.
+        let timing = |every: Duration| format!("version 3\npriority 200\nadvert_int {}\n", every.as_secs_f64());
+        let (global, timing) = match self {
+            Self::Default => ("", String::new()),
+            Self::Adverts(every) => ("", timing(every)),
+            Self::RealTime(every) => ("global_defs {\nvrrp_rt_priority 50\nvrrp_no_swap\n}\n", timing(every)),
+        };
+        format!(
+            "{global}vrrp_instance bench {{\n{timing}state BACKUP\nnopreempt\ninterface eth0\nvirtual_router_id 51\n\
+             virtual_ipaddress {{\n{}/24\n}}\n}}\n",
+            floating_address(0)
+        )
+    }
+}
+
+pub fn service() -> SocketAddr {
+    (floating_address(0), PORT).into()
+}
 
 /// The server already runs on the backup, so keepalived has to move only the address.
 fn command(place: &LabNode) -> Vec<String> {
@@ -38,29 +73,21 @@ pub struct Baseline {
     pub waiting: Vec<WaitingOutcome>,
 }
 
-pub fn start(binary: &Path) -> Result<Lab> {
+pub fn start(binary: &Path, setting: Setting) -> Result<Lab> {
     ensure!(Path::new(PROGRAM).exists(), "{PROGRAM} is not installed");
     let lab = Lab::build(LabSpec::new(std::path::absolute(binary)?, &NODES).command(command).powered_off())?;
-    let address = floating_address(0);
-    // Priority 200 gives a skew time of 22 ms.
-    let configuration = format!(
-        "vrrp_instance bench {{\nversion 3\nstate BACKUP\nnopreempt\ninterface eth0\nvirtual_router_id 51\npriority 200\n\
-         advert_int 0.1\nvirtual_ipaddress {{\n{address}/24\n}}\n}}\n"
-    );
     for node in NODES {
-        fs::write(lab.place(node).disk.join("keepalived.conf"), &configuration)?;
+        fs::write(lab.place(node).disk.join("keepalived.conf"), setting.configuration())?;
         lab.power_on(node)?;
     }
     Ok(lab)
 }
 
-pub fn measure(binary: &Path, runs: u32, connections: usize) -> Result<Baseline> {
-    let lab = start(binary)?;
+pub fn measure(lab: &Lab, runs: u32, connections: usize) -> Result<Baseline> {
     let _awake = Awake::keep();
     let mut baseline = Baseline::default();
     for run in 0..runs {
-        let (outage, waiting) =
-            once(&lab, (floating_address(0), PORT).into(), SERVES_FOR + STAGGER * run, connections)?;
+        let (outage, waiting) = once(lab, service(), SERVES_FOR + STAGGER * run, connections)?;
         baseline.outages.push(outage);
         baseline.waiting.extend(waiting);
     }

@@ -1,6 +1,7 @@
 //! Counts false failovers while the CPU and the disk are saturated.
 
 use std::io::{self, Seek, Write};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -21,7 +22,12 @@ const TUNE_SECONDS: &str = "20";
 
 /// Prints the result. False if the package lost its ownership.
 pub fn endure(cluster: &DemoCluster, time: Duration) -> Result<bool> {
-    let (is_over, directory) = (AtomicBool::new(false), cluster.lab.scratch());
+    under_load(cluster.lab.scratch(), || observe(cluster, time))
+}
+
+/// Runs `work` while all cores and the disk of `directory` are saturated.
+pub fn under_load<T>(directory: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_over = AtomicBool::new(false);
     let threads = BUSY_THREADS_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..threads {
@@ -39,10 +45,10 @@ pub fn endure(cluster: &DemoCluster, time: Duration) -> Result<bool> {
             }
             Ok(())
         });
-        let is_kept = observe(cluster, time);
+        let result = work();
         is_over.store(true, Ordering::Relaxed);
         disk.join().expect("the writer does not panic")?;
-        is_kept
+        result
     })
 }
 

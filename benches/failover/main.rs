@@ -9,11 +9,12 @@
 //! - `awake`: keeps the cores from sleeping.
 //! - `bounds`, `statistics`, `report`: the limits, the medians and the output.
 //! - `waiting`: the results of clients that wait on open connections.
-//! - `keepalived`: the baseline.
+//! - `keepalived`: the baseline. `comparison`: both products at their defaults and at their shortest stable settings.
 //! - `load`: false failovers under load. `idle`: memory and CPU time without a fault.
 
 mod awake;
 mod bounds;
+mod comparison;
 mod idle;
 mod keepalived;
 mod load;
@@ -40,6 +41,7 @@ use pkgctl::lab::demo::fault::Fault;
 use pkgctl::lab::{NodeProcess, WaitingClients};
 
 use crate::awake::Awake;
+use crate::keepalived::Setting;
 use crate::published::Figures;
 use crate::report::Series;
 
@@ -69,6 +71,9 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", conflicts_with_all = ["runs", "fault", "waiting", "json", "load"])]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     idle: Option<u64>,
+    /// Compare with keepalived at the defaults, and at the shortest settings that have no failover under load for this long
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["fault", "profile", "waiting", "json", "load", "idle"])]
+    compare: Option<u64>,
     /// Leave keepalived out although it is installed
     #[arg(long)]
     alone: bool,
@@ -114,6 +119,10 @@ fn measure(arguments: &Arguments) -> Result<bool> {
             |profile: DemoProfile| load::endure(&build(profile.into(), arguments)?, Duration::from_mins(minutes));
         return profiles.into_iter().try_fold(true, |all, profile| Ok(endure(profile)? && all));
     }
+    if let Some(seconds) = arguments.compare {
+        comparison::measure(arguments, Duration::from_secs(seconds))?.save(arguments.figures.as_deref())?;
+        return Ok(true);
+    }
     if let Some(seconds) = arguments.idle {
         measure_idle(&profiles, Duration::from_secs(seconds), arguments)?;
         return Ok(true);
@@ -129,7 +138,9 @@ fn measure(arguments: &Arguments) -> Result<bool> {
         }
     }
     let is_compared = faults.contains(&Fault::PowerOff) && !arguments.alone;
-    let peer = is_compared.then(|| keepalived::measure(&arguments.binary, arguments.runs, arguments.waiting));
+    let peer = is_compared.then(|| {
+        keepalived::measure(&keepalived::start(&arguments.binary, Setting::USUAL)?, arguments.runs, arguments.waiting)
+    });
     let peer =
         peer.and_then(|peer| peer.inspect_err(|error| eprintln!("failover: keepalived left out: {error:#}")).ok());
     let missed = report::tables(&all, arguments.check);
@@ -151,7 +162,7 @@ fn measure_idle(profiles: &[DemoProfile], window: Duration, arguments: &Argument
         idle::measure(&cluster.lab, &NODES, NodeProcess::is_ours, window, profile.word(), &mut figures)?;
     }
     if !arguments.alone {
-        let lab = keepalived::start(&arguments.binary)?;
+        let lab = keepalived::start(&arguments.binary, Setting::USUAL)?;
         idle::measure(&lab, &keepalived::NODES, idle::is_keepalived, window, "keepalived", &mut figures)?;
     }
     figures.save(arguments.figures.as_deref())

@@ -22,6 +22,16 @@ pub struct Section {
 
 pub const SECTIONS: &[Section] = &[
     Section {
+        name: "keepalived",
+        program: "failover",
+        options: "",
+        full: "--runs 5 --compare 600",
+        quick: "--runs 1 --compare 2",
+        needs: &[],
+        peers: &[KEEPALIVED],
+        alone: "--alone",
+    },
+    Section {
         name: "failover",
         program: "failover",
         options: "--profile default --profile fast --profile fastest --fault power-off --fault link-cut-in \
