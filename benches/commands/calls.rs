@@ -49,7 +49,7 @@ const CHANGES: &[&str] = &[
     "restart p0",
     "stop p0",
     "run p0",
-    "reload p0 --signal WINCH",
+    "reload p0 --signal HUP",
     "drill p0 --target 60s --yes-i-know p0",
     "sync p0 --from n1 --yes",
     "edit p0",

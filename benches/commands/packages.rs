@@ -9,6 +9,9 @@ use test_support::Random;
 use crate::cluster::NODES;
 
 const PROGRAM: &str = "[[resource]]\nkind = 'program'\ncommand = ['/bin/sleep', 'infinity']\n";
+/// `reload` refuses a program that does not handle its signal.
+const RELOADABLE: &str =
+    "[[resource]]\nkind = 'program'\ncommand = ['/bin/sh', '-c', 'trap : HUP; while :; do sleep 1000 & wait; done']\n";
 /// Each group of ten packages depends only on its first, which keeps the depth independent of the size.
 const GROUP: usize = 10;
 
@@ -40,7 +43,7 @@ pub fn write(directory: &Path, prefix: &str, count: usize, seed: u64) -> Result<
         let file = directory.join(format!("{name}.toml"));
         let resources = match (number, random.below(10)) {
             // `sync` needs a file.
-            (0, _) => format!("{address}{PROGRAM}compare_files = [{file:?}]\n"),
+            (0, _) => format!("{address}{RELOADABLE}compare_files = [{file:?}]\n"),
             (_, 0..5) => address + PROGRAM,
             (_, 5..8) => PROGRAM.to_owned(),
             (_, 8) => address,
