@@ -89,7 +89,7 @@ pub fn measure(cluster: &Cluster, size: usize, seed: u64, fills_history: bool) -
     let mut record = |name: &str, runs: usize, call: &dyn Fn() -> Result<()>| {
         let all = (0..runs).map(|_| cluster.cost(call)).collect::<Result<Vec<_>>>()?;
         let cost = all.into_iter().min_by_key(|cost| cost.cpu).context("nothing has run")?;
-        eprintln!("{size} packages: {name}: {:.0?} of CPU in {:.0?}", cost.cpu, cost.wall);
+        eprintln!("{size} packages: {name}: {:.2?} of CPU in {:.2?}", cost.cpu, cost.wall);
         costs.push((name.to_owned(), cost));
         anyhow::Ok(())
     };
@@ -120,6 +120,7 @@ pub fn measure(cluster: &Cluster, size: usize, seed: u64, fills_history: bool) -
     }
     packages::write_one_program(&cluster.package_directory())?;
     record("apply --prune", 1, &|| command("apply packages --prune"))?;
+    record("delete", 1, &|| command("delete last"))?;
     record("cluster restore", 1, &|| command("cluster restore backup --keep-existing"))?;
     Ok(costs)
 }
