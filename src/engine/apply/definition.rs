@@ -171,6 +171,10 @@ pub(super) fn delete(step: &mut Step, package: &PackageName, revision: LogIndex)
     let entry = step.package(package)?;
     check_revision(package, entry.revision, revision)?;
     check_deletable(step, package, entry)?;
+    if step.state.supports(Feature::DeletedPackagesLimit) {
+        let State { revisions, packages, .. } = &mut *step.state;
+        revisions.make_room_for_deletion(|name| packages.contains_key(name));
+    }
     keep_revision(step, package);
     cleanup::remove_package(step.state, package);
     step.record(NewEvent::new(EventKind::Deleted, wording::package_deleted(step.state.level)).package(package));

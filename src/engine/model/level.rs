@@ -206,6 +206,8 @@ features! {
     WriteRefusals = EIGHTH,
     /// Owners report the runs of timers, and missed ones are made up.
     JobRecords = EIGHTH,
+    /// Only the most recently deleted packages keep their revisions.
+    DeletedPackagesLimit = EIGHTH,
 }
 
 impl State {
@@ -415,7 +417,7 @@ mod tests {
                 8,
                 "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance \
                  MeasuredFenceDelay ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals \
-                 JobRecords",
+                 JobRecords DeletedPackagesLimit",
             ),
         ];
         let mut pinned = 0;

@@ -4,7 +4,7 @@ use std::assert_matches;
 
 use super::*;
 use crate::engine::base::codec::encode;
-use crate::engine::lifecycle::revisions::{REVISIONS_MAX, REVISIONS_MAX_BYTES};
+use crate::engine::lifecycle::revisions::{DELETED_MAX, REVISIONS_MAX, REVISIONS_MAX_BYTES};
 
 fn update(log: &mut Log, name: &str, description: String) {
     let address = format!("10.0.1.{}", &name[1..]);
@@ -44,4 +44,29 @@ fn large_definitions_stay_within_the_limit_and_do_not_evict_a_small_one() {
     let bytes: usize = log.state.revisions.definitions().map(|definition| encode(definition).len()).sum();
     assert!((REVISIONS_MAX_BYTES / 2..=REVISIONS_MAX_BYTES).contains(&bytes), "{bytes}");
     assert_eq!(kept(&log), [""]);
+}
+
+#[test]
+fn only_the_latest_deleted_packages_are_kept_from_level_eight() {
+    let mut log = Log::three();
+    log.say(Command::RaiseLevel { to: Level::FIFTH });
+    update(&mut log, "p1", "updated".to_owned());
+    let name = |number: usize| PackageName::new(format!("gone{number}")).unwrap();
+    let create_and_delete = |log: &mut Log, number| {
+        let definition = package(name(number).as_str(), "10.0.2.1", &[0]);
+        log.say(Command::DefinePackage { definition, replaces: None });
+        let revision = log.state.packages[&name(number)].revision;
+        assert_eq!(log.say(Command::DeletePackage { package: name(number), revision }), Reply::Done);
+    };
+    let last = DELETED_MAX + 1;
+    for number in 0..last {
+        create_and_delete(&mut log, number);
+    }
+    assert_eq!(log.state.revisions.of(&name(0)).len(), 1);
+
+    log.say(Command::RaiseLevel { to: Level::EIGHTH });
+    create_and_delete(&mut log, last);
+    let remaining = (0..=last).filter(|number| !log.state.revisions.of(&name(*number)).is_empty());
+    assert!(remaining.eq(2..=last));
+    assert_eq!(kept(&log), [""], "a package that exists keeps its revisions");
 }
