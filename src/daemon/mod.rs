@@ -117,7 +117,7 @@ pub(crate) struct Options {
 
 /// Runs the agent until it is stopped. `host_setup` runs in the background once logging works.
 pub(crate) fn run(options: &Options, host_setup: Option<fn()>) -> ExitCode {
-    crate::host::allocator::map_large_allocations();
+    crate::host::allocator::limit_unused_memory();
     let start = match prepare(options) {
         Ok(start) => start,
         Err(error) => {
