@@ -18,8 +18,10 @@ use crate::package::kind::Hold;
 use crate::resource::inspector::{Inspection, Listed};
 use crate::resource::instance::{Instance, service_unit};
 
-/// Delay after a start or stop: after a failover has completed, but before the package counts as running.
+/// Delay after a start or stop, in which a failover completes.
 const SOON: Duration = Duration::from_millis(300);
+/// No pause delays the inspection of a start for longer. It must end before the package counts as running.
+const AFTER_START_MAX: Duration = Duration::from_millis(600);
 /// Inspections are repeated for this long after a start.
 const SETTLING: Duration = Duration::from_secs(2);
 /// Interval while a start is recent or suspect, a copy blocks starts, or a report is undelivered.
@@ -31,7 +33,6 @@ const INTERVAL_PER_PROCESS: Duration = Duration::from_millis(20);
 const INTERVAL_PER_RESOURCE: Duration = Duration::from_millis(200);
 /// An inspection reads all processes, and every start or stop requests one. A pause lets many of those share the next one.
 const PAUSE_PER_RESOURCE: Duration = Duration::from_millis(6);
-/// Far below the time in which an escape still fails a start.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// When to inspect next.
@@ -50,6 +51,11 @@ impl Inspections {
         self.by(now + SOON);
     }
 
+    /// Ends the pause in time to fail a start that has just ended.
+    pub(super) fn after_start(&mut self, now: VoterTime) {
+        self.paused_until = self.paused_until.min(now + AFTER_START_MAX);
+    }
+
     /// Requests an inspection without a pause, because services may have outlasted their lease.
     pub(super) fn urgently(&mut self, now: VoterTime) {
         self.paused_until = now;
@@ -58,7 +64,10 @@ impl Inspections {
 
     /// When the next inspection may begin.
     fn next(&self) -> Option<VoterTime> {
-        self.due.filter(|_| !self.is_running).map(|due| due.max(self.paused_until))
+        if self.is_running {
+            return None;
+        }
+        Some(self.due?.max(self.paused_until))
     }
 
     /// Returns whether an inspection must begin now.
@@ -295,21 +304,33 @@ fn listed(state: &State, me: NodeId) -> Vec<Listed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::lifecycle::supervisor::STABLE_UPTIME;
+
+    /// One inspection began at `start` and has ended, and another one has been requested.
+    fn after_one(start: VoterTime, resources: usize) -> Inspections {
+        let mut inspections = Inspections::default();
+        inspections.by(start);
+        assert!(inspections.begin(start, || resources));
+        inspections.soon(start);
+        assert_eq!(inspections.next(), None);
+        inspections.is_running = false;
+        inspections
+    }
+
+    #[test]
+    fn a_start_is_inspected_before_its_package_counts_as_running() {
+        let start = VoterTime::from_millis(1000);
+        let mut busy = after_one(start, 1000);
+        busy.after_start(start);
+        assert_eq!(busy.next(), Some(start + AFTER_START_MAX));
+        assert!(busy.next() < Some(start + STABLE_UPTIME));
+    }
 
     #[test]
     fn only_many_resources_delay_an_inspection_and_not_after_a_lost_lease() {
         let start = VoterTime::from_millis(1000);
-        let after_one = |resources| {
-            let mut inspections = Inspections::default();
-            inspections.by(start);
-            assert!(inspections.begin(start, || resources));
-            inspections.soon(start);
-            assert_eq!(inspections.next(), None);
-            inspections.is_running = false;
-            inspections
-        };
-        assert_eq!(after_one(50).next(), Some(start + SOON));
-        let mut busy = after_one(1000);
+        assert_eq!(after_one(start, 50).next(), Some(start + SOON));
+        let mut busy = after_one(start, 1000);
         assert_eq!(busy.next(), Some(start + PAUSE_MAX));
         assert!(!busy.begin(start + SOON, || 1000));
         busy.urgently(start);

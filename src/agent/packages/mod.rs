@@ -206,7 +206,10 @@ impl<P: Platform> LocalPackages<P> {
         match event {
             PackageEvent::Settled { part, action, settled } => {
                 self.inspections.soon(self.cx.now());
-                if self.runner_mut(&part).is_some_and(|runner| runner.action == action) {
+                if let Some(runner) = self.runner_mut(&part).filter(|runner| runner.action == action) {
+                    if runner.is_start {
+                        self.inspections.after_start(self.cx.now());
+                    }
                     self.starts.leave(&part);
                     self.log_failure(&part, &settled);
                     self.send_input(&part, Input::Settled(settled));

@@ -26,6 +26,8 @@ pub(super) struct Runner {
     pub grounds: Option<Grounds>,
     /// Number of the newest action; outcomes of older ones are stale.
     pub action: u64,
+    /// That action is a start.
+    pub is_start: bool,
     /// The token of the latest ownership, and when this node learned of it.
     pub learned: Option<(Token, VoterTime)>,
     /// Another node released the package just before this ownership.
@@ -123,7 +125,8 @@ impl<P: Platform> LocalPackages<P> {
         runner.supervisor.set_alone(self.is_alone);
         let mut due = Vec::new();
         while let Some(action) = runner.supervisor.next_within(now, self.starts.has_room(now)) {
-            if matches!(action, Action::Start { .. }) {
+            let is_start = matches!(action, Action::Start { .. });
+            if is_start {
                 self.starts.enter(part.clone(), now);
                 self.inspections.soon(now);
             }
@@ -131,6 +134,7 @@ impl<P: Platform> LocalPackages<P> {
             // number.
             if !matches!(action, Action::Open { .. } | Action::Check { .. }) {
                 runner.action += 1;
+                runner.is_start = is_start;
             }
             due.push((runner.action, action));
         }
