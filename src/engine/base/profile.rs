@@ -103,7 +103,7 @@ impl Profile {
 
     /// The pause before Raft tries a member again, or looks for a new leader again.
     pub(crate) fn retry_pause(self) -> Duration {
-        self.election().0 / 3
+        self.heartbeat().min(self.election().0 / 3)
     }
 
     /// The heartbeat interval in a cluster with or without a witness. A heartbeat times out when the next one is due, and the
