@@ -56,7 +56,7 @@ use self::view::LocalView;
 use crate::engine::base::codec;
 use crate::engine::lease::Rules;
 use crate::engine::model::level::ProgramVersion;
-use crate::engine::{NodeId, WallMillis};
+use crate::engine::{LogIndex, NodeId, WallMillis};
 use crate::keeper_protocol::link::{KeeperEvent, KeeperLink};
 use crate::keeper_protocol::{Op, OperationOutcome, ToKeeper};
 use crate::package::NodeName;
@@ -170,6 +170,11 @@ impl<P: Platform> Agent<P> {
     /// Waits until a task has failed without which the agent cannot work, and returns its name.
     pub(crate) async fn task_failed(&self) -> &'static str {
         self.keeper_host.tasks.failed().await
+    }
+
+    /// Waits until an entry beyond `after` is applied.
+    pub(crate) async fn entry_after(&self, after: LogIndex) {
+        while self.consensus.applied_after(after, Duration::from_secs(3600)).await <= after {}
     }
 
     /// This node's wall clock.

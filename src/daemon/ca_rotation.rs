@@ -27,8 +27,6 @@ use crate::package::NodeName;
 
 /// How often the state is checked. Waking for every log entry would cost more in a busy cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Until it is this node's turn, only a new entry ends the wait.
-const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 /// The identity that the current stage requires of this node.
 struct Turn {
@@ -91,7 +89,7 @@ pub(super) async fn identity_replaced(agent: &Agent<HostPlatform>, credentials: 
         }
         let (applied, turn) = agent.read(|state| (state.applied, state.ca_rotation_turn()));
         if turn != Some(agent.me) && outcome.is_ok() {
-            agent.applied_after(applied, IDLE_WAIT).await;
+            agent.entry_after(applied).await;
         }
         sleep(POLL_INTERVAL).await;
     }

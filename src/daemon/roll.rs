@@ -17,8 +17,6 @@ use crate::engine::reporting::marker::Author;
 use crate::host::roll::{CommandState, RebootState, StepFiles, reboot};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Without a roll, only a new entry ends the wait.
-const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 type HostAgent = Agent<HostPlatform>;
 
@@ -29,7 +27,7 @@ pub(super) async fn follow(agent: HostAgent, places: Places) {
         if is_active {
             take_part(&agent, &places).await;
         } else {
-            agent.applied_after(applied, IDLE_WAIT).await;
+            agent.entry_after(applied).await;
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -18,8 +18,6 @@ use crate::package::{PackageName, ResourceName};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A timer that waits is read this often, which shows a run that was started by hand.
 const WAITING_INTERVAL_MS: u64 = 10_000;
-/// Without a timer, only a new entry ends the wait.
-const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Timer {
@@ -48,7 +46,7 @@ pub(super) async fn follow(agent: Agent<HostPlatform>) {
             next_readings.insert(timer, next);
         }
         if next_readings.is_empty() {
-            agent.applied_after(applied, IDLE_WAIT).await;
+            agent.entry_after(applied).await;
         }
         sleep(POLL_INTERVAL).await;
     }
