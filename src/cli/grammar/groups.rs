@@ -144,8 +144,9 @@ pub enum ReplicaCommand {
     /// This is refused if another node may have data that this one lacks, or if the package has served before. To replace
     /// that data, halt the package and add --accept-loss.
     ///
-    /// If a PostgreSQL resource sets `cluster` (Debian, Ubuntu), this stops and disables the distribution's PostgreSQL
-    /// service on that node, so the database restarts once. Otherwise, stop and disable that service yourself first.
+    /// A running database restarts once. pkgctl stops and disables the distribution's service if a PostgreSQL resource sets
+    /// `cluster` (Debian, Ubuntu), or if a MariaDB or Redis resource uses the distribution's configuration file. Otherwise,
+    /// disable that service yourself first, and stop PostgreSQL or MariaDB.
     Seed {
         /// The package
         package: PackageName,
@@ -162,9 +163,8 @@ pub enum ReplicaCommand {
     },
     /// Replace a node's database or DRBD data with a full copy of the primary, which must be running on another node
     ///
-    /// For PostgreSQL, the old directory is kept beside the new one. If the resource
-    /// sets `cluster` (Debian, Ubuntu), pkgctl stops and disables the distribution's PostgreSQL service on that node;
-    /// otherwise, do that first. A DRBD device is overwritten.
+    /// The old data of PostgreSQL and MariaDB is kept. A DRBD device is overwritten. The distribution's service on that node
+    /// is treated as for `replica seed`.
     Rebuild {
         /// The package
         package: PackageName,

@@ -54,7 +54,7 @@ pub struct GlobalOptions {
     #[arg(long, global = true, value_name = "PATH", help_heading = GLOBAL)]
     pub socket: Option<PathBuf>,
     /// Connect to this member instead of the local agent, with the certificate from the client configuration or, if
-    /// there is none, this node's certificate. A comma-separated list is tried in order
+    /// there is none, this node's certificate. Of a comma-separated list, a member that reaches a leader is preferred
     #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = endpoint, value_delimiter = ',', help_heading = GLOBAL)]
     pub endpoint: Vec<String>,
     /// Client configuration with endpoints and a certificate [default: $PKGCTL_CLIENT, then
