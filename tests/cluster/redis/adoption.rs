@@ -2,7 +2,7 @@
 
 use pkgctl::lab::floating_address;
 
-use super::client::PASSWORD;
+use super::client::{PASSWORD, Writer};
 use super::fixture::{CONFIG, Cache, DATA, PAIR, REDIS, REDIS_8, VALKEY, other};
 use crate::support::commands::expect;
 use crate::support::shell::on;
@@ -133,7 +133,9 @@ fn outdated_append_only_files_do_not_replace_the_data_of_a_takeover() {
 
 #[lab]
 fn a_takeover_fails_while_the_new_server_loads_other_files() {
-    let Some(cache) = &Cache::with_servers([REDIS, REDIS]) else { return };
+    let Some(cache) = &mut Cache::with_servers([REDIS, REDIS]) else { return };
+    // It could add keys between the start of the address and the takeover.
+    cache.writer.stop();
     cache.configure("n1", WITHOUT_SNAPSHOTS);
     start_server_with(cache, &[], "");
     // A site's wrapper, whose options override the file. pkgctl starts the server with two arguments.
@@ -142,12 +144,13 @@ fn a_takeover_fails_while_the_new_server_loads_other_files() {
     on(&cache.bench, "n1", &format!("cd /run/cache && rm server && printf %s '{wrapper}' >server && chmod 755 server"));
     expect(cache.init(&cache.definition(), ""), 0, "is stored");
 
-    // The number of saved keys varies, because the test's client can write between the start of the address and the takeover.
-    expect(cache.ctl("replica seed testpkg1 --from n1"), 1, "but its successor has loaded 0");
+    let loss = format!("has saved 2 keys in {DATA}/dump.rdb, but its successor has loaded 0");
+    expect(cache.ctl("replica seed testpkg1 --from n1"), 1, &loss);
     on(&cache.bench, "n1", &format!("grep -q origin {DATA}/dump.rdb"));
     assert!(cache.client.query::<()>(floating_address(0), "PING").is_err());
 
     on(&cache.bench, "n1", &format!("ln -sf {REDIS} /run/cache/server"));
+    cache.writer = Writer::start(cache.client.clone());
     cache.bench.until("the package runs", || cache.ctl("run testpkg1").0 == 0);
     assert_only_the_primary_accepts_writes(cache);
 }

@@ -104,14 +104,18 @@ impl Writer {
     pub fn forget(&self, keys: &BTreeSet<u64>) {
         self.record.acknowledged.lock().unwrap().retain(|key| !keys.contains(key));
     }
-}
 
-impl Drop for Writer {
-    fn drop(&mut self) {
+    pub fn stop(&mut self) {
         self.record.is_stopped.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.stop();
     }
 }
 
