@@ -174,7 +174,7 @@ pub(crate) fn find_conflicts<'p>(
         };
         for other in &others {
             // Both a lun and its filesystem can claim a device; report only the first.
-            let clash = claims(other).into_iter().find(clashes);
+            let clash = claims(other).find(clashes);
             found.extend(clash.map(|(other_resource, taken)| Conflict {
                 claim: claim.clone(),
                 resource: resource.name.clone(),
@@ -193,9 +193,8 @@ pub(crate) fn share_link_local(one: &Resource, other: &Resource) -> bool {
     both.is_some_and(|(one, other)| one.address == other.address && !one.collides_with(other))
 }
 
-fn claims(package: &Package) -> Vec<(&Resource, Claim)> {
-    let all = package.resources.iter().map(|resource| (resource, resource.claims()));
-    all.flat_map(|(resource, claims)| claims.into_iter().map(move |claim| (resource, claim))).collect()
+fn claims(package: &Package) -> impl Iterator<Item = (&Resource, Claim)> {
+    package.resources.iter().flat_map(|resource| resource.claims().into_iter().map(move |claim| (resource, claim)))
 }
 
 /// A package's floating addresses, each with its resource.

@@ -15,7 +15,7 @@ const NAMES_MAX: usize = 4096;
 pub(crate) struct Changed {
     is_all: bool,
     names: BTreeSet<PackageName>,
-    /// Some of the packages are new or deleted.
+    /// Some of the packages are new or deleted, or all have changed.
     has_definitions: bool,
 }
 

@@ -61,7 +61,8 @@ pub(crate) fn fits_anywhere(state: &State, entry: &PackageEntry) -> bool {
 
 /// Whether `other` can keep the package off a node: they must be apart, or need the same capacity.
 fn competes(entry: &PackageEntry, other: &PackageEntry) -> bool {
-    let (own, others) = (&entry.definition.constraints, &other.definition.constraints);
+    let own = &entry.definition.constraints;
+    let others = &other.definition.constraints;
     own.apart_from.contains(other.name())
         || others.apart_from.contains(entry.name())
         || own.needs.keys().any(|what| others.needs.contains_key(what))

@@ -41,7 +41,7 @@ impl Tokens {
     /// # Errors
     /// The token is stale.
     pub fn admit(&mut self, package: &PackageName, token: Token) -> Result<(), String> {
-        let dropped = self.dropped.filter(|_| !self.largest.contains_key(package));
+        let dropped = if self.largest.contains_key(package) { None } else { self.dropped };
         if let Some(released) = self.released.get(package).copied().or(dropped).filter(|released| token <= *released) {
             return Err(format!(
                 "fencing token {token} of '{package}' is stale: this node has already released token {released}"

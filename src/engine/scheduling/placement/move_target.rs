@@ -119,8 +119,10 @@ pub(crate) fn possible_moves(state: &State, barred: &ExcludedNodes) -> BTreeSet<
     let occupancy = Occupancy::of(state);
     let mut moves = BTreeSet::new();
     for (package, entry) in &state.packages {
-        let is_managed = entry.desired == Desired::Running && state.maintenance.of(package).is_none();
-        let Some(owner) = entry.owner.as_ref().filter(|_| is_managed) else { continue };
+        let Some(owner) = &entry.owner else { continue };
+        if entry.desired != Desired::Running || state.maintenance.of(package).is_some() {
+            continue;
+        }
         let candidates = safe_targets(targets_among(state, entry, barred, &occupancy), owner).candidates;
         moves.extend(candidates.into_iter().filter(|to| to.node != owner.node).map(|to| (package.clone(), to.name)));
     }
