@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use pkgctl::engine::model::separations::index_separations;
 use pkgctl::engine::model::state::{
     Cluster, Desired, Eligibility, Node, Ownership, PackageEntry, Phase, PhaseReport, Session, State, VoterLife,
 };
@@ -109,6 +110,7 @@ fn cluster(nodes: usize, packages: usize) -> State {
     for (base, dependent) in needs {
         state.packages.get_mut(&base).expect("it is there").needed_by.insert(dependent);
     }
+    index_separations(&mut state.packages);
     state
 }
 
@@ -145,6 +147,7 @@ fn package(at: usize, nodes: usize) -> PackageEntry {
         failing_since: None,
         failures: BTreeMap::new(),
         needed_by: BTreeSet::new(),
+        avoided_by: BTreeSet::new(),
         every_node: BTreeMap::new(),
     }
 }

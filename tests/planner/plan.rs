@@ -13,6 +13,7 @@ use pkgctl::engine::membership::fence::{Awaiting, FenceAction, FenceDevice, TIME
 use pkgctl::engine::membership::standalone::{Confirmation, Former, Standalone};
 use pkgctl::engine::model::command::StopScope;
 use pkgctl::engine::model::level::ProgramVersion;
+use pkgctl::engine::model::separations::index_separations;
 use pkgctl::engine::model::state::{
     Cluster, DatagramKey, Desired, Eligibility, Ending, Node, Ownership, PackageEntry, Phase, PhaseReport, Session,
     State, VoterLife,
@@ -199,6 +200,7 @@ impl Script {
             }
             ["apart", package, "from", other] => {
                 self.constraints(package).apart_from.push(PackageName::new(*other).unwrap());
+                index_separations(&mut self.state.packages);
             }
             [key @ ("after" | "with"), package, base] => {
                 let name = PackageName::new(*base).unwrap();
@@ -380,8 +382,10 @@ impl Script {
             failing_since: None,
             every_node: BTreeMap::new(),
             needed_by: BTreeSet::new(),
+            avoided_by: BTreeSet::new(),
         };
         self.state.packages.insert(PackageName::new(name).unwrap(), entry);
+        index_separations(&mut self.state.packages);
     }
 
     fn keys(&mut self, word: &str, rest: &[&str]) {

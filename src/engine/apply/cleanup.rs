@@ -243,5 +243,6 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
     }
     for entry in packages.values_mut() {
         entry.needed_by.remove(package);
+        entry.avoided_by.remove(package);
     }
 }

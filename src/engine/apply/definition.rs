@@ -6,6 +6,7 @@ use super::step::{NewEvent, Step, clip, listed};
 use super::validation::check_definition;
 use super::{cleanup, containment, fence, replication, rollout};
 use crate::engine::apply::wording;
+use crate::engine::model::separations::index_separations;
 use crate::engine::model::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::reporting::event::EventKind;
 use crate::engine::reporting::marker::Marker;
@@ -74,6 +75,7 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
     };
     step.state.packages.insert(name.clone(), entry);
     index_dependencies(step.state, definition);
+    index_separations(&mut step.state.packages);
     step.record(NewEvent::new(EventKind::Defined, why).package(name));
 }
 
@@ -122,6 +124,7 @@ fn new_entry(definition: &Package, revision: LogIndex, defined: Cause) -> Packag
         every_node: BTreeMap::new(),
         failing_since: None,
         needed_by: BTreeSet::new(),
+        avoided_by: BTreeSet::new(),
     }
 }
 

@@ -147,6 +147,7 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retimed: BTreeMap<SessionId, LogIndex>,
     /// Packages by name.
+    #[serde(deserialize_with = "super::separations::deserialize_packages")]
     pub packages: BTreeMap<PackageName, PackageEntry>,
     /// The earlier definitions of packages, from level 5 on.
     #[serde(default, skip_serializing_if = "Revisions::is_empty")]
@@ -483,12 +484,20 @@ pub struct PackageEntry {
     /// The packages that depend directly on this one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub needed_by: BTreeSet<PackageName>,
+    /// The packages that name this one in `apart_from`.
+    #[serde(skip)]
+    pub avoided_by: BTreeSet<PackageName>,
     /// Each node's report on the every-node resources, from level 2 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub every_node: BTreeMap<NodeId, LocalReport>,
 }
 
 impl PackageEntry {
+    /// The packages that must not share a node with this one, whichever definition says so.
+    pub(crate) fn separated(&self) -> impl Iterator<Item = &PackageName> {
+        self.definition.constraints.apart_from.iter().chain(&self.avoided_by)
+    }
+
     pub fn name(&self) -> &PackageName {
         &self.definition.name
     }

@@ -37,7 +37,7 @@ impl<'s> Owners<'s> {
 
     /// The part of [`Owners::of`] that matters to this package.
     pub(crate) fn against(state: &'s State, entry: &PackageEntry) -> Self {
-        Self::with(state.packages.values().filter(|other| competes(entry, other)))
+        Self::with(entries(state, entry.separated().collect()))
     }
 
     fn with(entries: impl Iterator<Item = &'s PackageEntry>) -> Self {
@@ -52,20 +52,12 @@ impl<'s> Owners<'s> {
 
 /// Whether no load can keep the package off a node. Callers then need not work out where the other packages will be.
 pub(crate) fn fits_anywhere(state: &State, entry: &PackageEntry) -> bool {
-    let Package { name, constraints, .. } = &entry.definition;
     let is_limited = |what: &String| state.capacities.values().any(|capacities| capacities.contains_key(what));
-    constraints.apart_from.is_empty()
-        && !constraints.needs.keys().any(is_limited)
-        && !state.packages.values().any(|other| other.definition.constraints.apart_from.contains(name))
+    entry.separated().next().is_none() && !entry.definition.constraints.needs.keys().any(is_limited)
 }
 
-/// Whether `other` can keep the package off a node: they must be apart, or need the same capacity.
-fn competes(entry: &PackageEntry, other: &PackageEntry) -> bool {
-    let own = &entry.definition.constraints;
-    let others = &other.definition.constraints;
-    own.apart_from.contains(other.name())
-        || others.apart_from.contains(entry.name())
-        || own.needs.keys().any(|what| others.needs.contains_key(what))
+fn entries<'s>(state: &'s State, names: BTreeSet<&PackageName>) -> impl Iterator<Item = &'s PackageEntry> {
+    names.into_iter().filter_map(|name| state.packages.get(name))
 }
 
 /// Where a package is, or is moving to.
@@ -82,7 +74,12 @@ impl<'s> Occupancy<'s> {
 
     /// The part of [`Occupancy::of`] that decides where this package fits. It is much cheaper to build.
     pub(crate) fn against(state: &'s State, entry: &PackageEntry) -> Self {
-        Self::with(state.packages.values().filter(|other| competes(entry, other)))
+        let mut competitors: BTreeSet<&PackageName> = entry.separated().collect();
+        for what in entry.definition.constraints.needs.keys() {
+            let users = state.packages.values().filter(|other| other.definition.constraints.needs.contains_key(what));
+            competitors.extend(users.map(PackageEntry::name));
+        }
+        Self::with(entries(state, competitors))
     }
 
     fn with(entries: impl Iterator<Item = &'s PackageEntry>) -> Self {

@@ -102,12 +102,8 @@ impl State {
         let owner = entry.owner.as_ref()?.node;
         let probed = self.probed(&package.name, owner).filter(|it| it.revision == entry.revision)?;
         // Packages that never share a node may use the same ports.
-        let is_displaced = |other: &PackageEntry| {
-            other.is_owned_by(standby)
-                && (package.constraints.apart_from.contains(&other.definition.name)
-                    || other.definition.constraints.apart_from.contains(&package.name))
-        };
-        let may_be_freed = !probed.listeners.is_empty() && self.packages.values().any(is_displaced);
+        let mut separated = entry.separated().filter_map(|name| self.packages.get(name));
+        let may_be_freed = separated.any(|other| other.is_owned_by(standby));
         let owners_address = self.nodes.get(&owner)?.address.ip();
         let own_address = self.nodes.get(&standby)?.address.ip();
         let probe = |(resource, mut listener): (ResourceName, Listener)| {
