@@ -39,7 +39,7 @@ pub struct Progress {
     pub from: Package,
     /// Unchanged resources restart too.
     pub is_restart: bool,
-    /// Present if a failure restores `from`.
+    /// Present if `from` worked when the rollout began, so that any failure restores it.
     pub undo: Option<Undo>,
     /// The targets that remain. The first one is being updated.
     pub pending: Vec<Target>,

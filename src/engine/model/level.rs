@@ -208,6 +208,8 @@ features! {
     JobRecords = EIGHTH,
     /// Only the most recently deleted packages keep their revisions.
     DeletedPackagesLimit = EIGHTH,
+    /// A failed update is also rolled back if only some nodes' every-node resources were healthy.
+    InstanceRollback = EIGHTH,
 }
 
 impl State {
@@ -417,7 +419,7 @@ mod tests {
                 8,
                 "ClientAccess CompleteCopies FixedDatabaseLocation GrantCleanup OpenMaintenance \
                  MeasuredFenceDelay ConfirmedTakeovers NewestEvents IncidentDetails CheckWarnings WriteRefusals \
-                 JobRecords DeletedPackagesLimit",
+                 JobRecords DeletedPackagesLimit InstanceRollback",
             ),
         ];
         let mut pinned = 0;

@@ -16,7 +16,7 @@ pub fn bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEn
 }
 
 /// The packages that it must run `with`, directly or indirectly, the nearest first.
-pub(crate) fn colocated_bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
+pub fn colocated_bases<'s>(state: &'s State, entry: &'s PackageEntry) -> Vec<&'s PackageEntry> {
     reach(state, entry, |entry| entry.definition.constraints.with.iter().collect())
 }
 

@@ -1,7 +1,8 @@
 //! Rolls back an update whose new definition fails to start.
 //!
 //! 1. Before the new definition is stored, [`capture_undo`] decides whether the old one is worth returning to. It is if it
-//!    works at that moment. Otherwise the update cannot be rolled back, and neither can a restart.
+//!    works at that moment. Otherwise the update is rolled back only to spare healthy every-node resources that it has not
+//!    reached yet. A restart is never rolled back.
 //! 2. A supervisor fails in its start stage: a resource does not start, exits, or becomes unhealthy, at any time until
 //!    `update_watch` has passed. It keeps the package and reports the failure instead of releasing it.
 //! 3. [`roll_back`] stores the old definition again, as a new revision, unless the cluster has changed so that it is no
@@ -20,7 +21,7 @@ use crate::engine::apply::definition::store;
 use crate::engine::apply::step::Step;
 use crate::engine::apply::validation::check_definition;
 use crate::engine::lifecycle::everywhere::LocalHealth;
-use crate::engine::lifecycle::rollout::{Progress, Undo};
+use crate::engine::lifecycle::rollout::{Progress, Target, Undo};
 use crate::engine::model::state::{Desired, Eligibility, PackageEntry};
 use crate::engine::scheduling::dependencies::{bases, unmet_dependency};
 use crate::engine::scheduling::placement::unranked;
@@ -28,24 +29,43 @@ use crate::package::{On, Package};
 
 /// Saves what a rollback must restore besides the definition. `None` if the stored definition is not known to work.
 pub(super) fn capture_undo(state: &State, entry: &PackageEntry) -> Option<Undo> {
-    if !is_healthy(state, entry) {
-        return None;
-    }
+    is_healthy(state, entry).then(|| current_undo(state, entry))
+}
+
+fn current_undo(state: &State, entry: &PackageEntry) -> Undo {
     let containment = state.containment.get(entry.name());
     let exempt = containment.map_or_default(|containment| containment.exempt.clone());
-    Some(Undo { eligibility: entry.eligibility.clone(), exempt })
+    Undo { eligibility: entry.eligibility.clone(), exempt }
+}
+
+/// Whether a node that the update has not reached yet is healthy with the previous definition. If the rollout just ended, all
+/// such nodes would switch to the failed definition at once.
+fn has_healthy_instance(state: &State, entry: &PackageEntry, progress: &Progress) -> bool {
+    if !state.supports(Feature::InstanceRollback) || progress.is_restart {
+        return false;
+    }
+    let is_healthy = |target: &Target| match target {
+        Target::Owner => false,
+        Target::Node(node) => entry.every_node.get(node).is_some_and(|report| report.condition == LocalHealth::Healthy),
+    };
+    progress.from.on(On::EveryNode).next().is_some() && progress.pending.iter().any(is_healthy)
 }
 
 /// Stores the previous definition again, and returns the reversed rollout. Returns `None`, and changes nothing, if the
 /// update cannot be rolled back. `progress.done` must end with the target that failed.
 pub(super) fn roll_back(step: &mut Step, progress: Progress) -> Option<Progress> {
-    let undo = progress.undo?;
+    let entry = step.state.packages.get(&progress.from.name)?;
+    let undo = match progress.undo.clone() {
+        Some(undo) => undo,
+        None if has_healthy_instance(step.state, entry, &progress) => current_undo(step.state, entry),
+        None => return None,
+    };
+    let failed = entry.definition.clone();
     let previous = step.state.with_members(&progress.from);
     // For example, another package may have taken one of its addresses.
     if check_definition(step, &previous).is_err() {
         return None;
     }
-    let failed = step.state.packages.get(&previous.name)?.definition.clone();
     store(step, &previous);
     apply_undo(step.state, &previous, &failed, undo);
     let pending = progress.done.into_iter().rev().collect();

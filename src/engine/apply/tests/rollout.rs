@@ -3,6 +3,7 @@
 use std::assert_matches;
 
 use super::*;
+use crate::engine::lifecycle::everywhere::{LocalHealth, LocalReport};
 use crate::engine::lifecycle::rollout::{Target, definition};
 
 fn running(level: Level) -> Log {
@@ -72,4 +73,32 @@ fn a_node_that_is_lost_during_its_turn_is_skipped_and_its_definition_remembered(
     log.stop(StopScope::Everywhere);
     log.release(0, token, ReleaseOutcome::Stopped);
     assert_eq!(pending(&log), None);
+}
+
+#[test]
+fn a_failed_update_of_a_package_that_was_down_spares_the_healthy_instances() {
+    for (level, condition, is_restored) in [
+        (Level::EIGHTH, LocalHealth::Healthy, true),
+        (Level::EIGHTH, LocalHealth::Unhealthy, false),
+        (Level::SEVENTH, LocalHealth::Healthy, false),
+    ] {
+        let mut log = Log::three();
+        log.say(Command::RaiseLevel { to: level });
+        let mut old = package("p1", "10.0.0.100", &[0, 1]);
+        old.resources[1].on = On::EveryNode;
+        log.say(define(&log, old.clone()));
+        log.run();
+        let last = log.nodes[1];
+        let report = Some(LocalReport { condition, since: WallMillis(0), resources: Vec::new(), note: String::new() });
+        log.say(Command::ReportLocalHealth { package: p1(), node: last, report, steps: Vec::new() });
+        let mut new = old.clone();
+        new.resources[1].name = ResourceName::new("other").unwrap();
+        log.say(define(&log, new.clone()));
+        log.say(advance(&log, None));
+        log.say(advance(&log, Some("broken")));
+
+        let runs = definition(&log.state, &log.state.packages[&p1()], Target::Node(last));
+        assert_eq!(runs, if is_restored { &old } else { &new }, "{level} {condition:?}");
+        assert_eq!(log.state.rollouts[&p1()].restored, is_restored);
+    }
 }

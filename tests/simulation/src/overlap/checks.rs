@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use pkgctl::engine::State;
 use pkgctl::engine::model::state::PackageEntry;
-use pkgctl::engine::scheduling::dependencies::{bases, priority};
-use pkgctl::package::{Package, PackageName};
+use pkgctl::engine::scheduling::dependencies::{bases, colocated_bases, priority};
+use pkgctl::package::{On, Package, PackageName};
 
 use super::MACHINES;
-use super::operation::{NodeAction, Operation};
+use super::operation::{NodeAction, Operation, PackageAction};
 use super::packages::is_bad;
 use crate::world::{World, now, sleep};
 
@@ -32,7 +32,9 @@ pub fn bystanders(before: &State, after: &State, operations: &[Operation]) -> Re
             }
         })
     };
-    let is_involved = |entry: &PackageEntry| is_addressed(entry) || can_be_displaced(before, entry);
+    let is_involved = |entry: &PackageEntry| {
+        is_addressed(entry) || can_be_displaced(before, entry) || has_broken_companion(before, entry, operations)
+    };
     let token = |state: &State, package: &PackageName| Some(state.packages.get(package)?.owner.as_ref()?.token);
     for (package, entry) in before.packages.iter().filter(|(_, entry)| entry.owner.is_some()) {
         let is_bystander = !bases(before, entry).into_iter().chain([entry]).any(is_involved);
@@ -41,6 +43,20 @@ pub fn bystanders(before: &State, after: &State, operations: &[Operation]) -> Re
         }
     }
     Ok(())
+}
+
+/// A companion that is stopped during a bad update starts the bad every-node resources on its node. Its bases then move with
+/// it to a healthy one.
+fn has_broken_companion(state: &State, base: &PackageEntry, operations: &[Operation]) -> bool {
+    state.packages.values().any(|other| {
+        let actions = operations.iter().filter_map(|operation| match operation {
+            Operation::Package(package, action) if package == other.name() => Some(action),
+            Operation::Package(..) | Operation::Node(..) | Operation::Harmless(_) => None,
+        });
+        colocated_bases(state, other).iter().any(|one| one.name() == base.name())
+            && actions.clone().any(|action| matches!(action, PackageAction::Stop))
+            && actions.clone().any(|action| matches!(action, PackageAction::Update { on: On::EveryNode, is_bad: true }))
+    })
 }
 
 fn can_be_displaced(state: &State, entry: &PackageEntry) -> bool {

@@ -62,8 +62,8 @@ fn no_sequence_of_routine_operations_leaves_a_healthy_package_down() {
 fn overlapping_operations_spare_bystanders_and_roll_back_bad_updates() {
     let options = Options { overlap: true, ..Options::default() };
     // The high seeds assign a package to a node that shuts down, or where a package with `apart_from` is still stopping, or
-    // repair a companion's every-node resources by an update.
-    for seed in (0..8).chain([293, 479, 648, 1366, 1663, 1852]) {
+    // repair or break a companion's every-node resources by an update.
+    for seed in (0..8).chain([293, 479, 648, 1366, 1663, 1852, 1_109_070]) {
         assert_eq!(run(seed, options).failure, None, "again: {}", options.replay_command(seed));
     }
 }
