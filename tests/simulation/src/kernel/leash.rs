@@ -194,6 +194,9 @@ pub async fn run(
     sleep(behaviour.dies_after).await;
     let mine = |there: &Arc<Leash>| Arc::ptr_eq(there, &leash);
     machine.kernel().leashes.retain(|_, there| !mine(there));
+    if place.is_leased() {
+        machine.kernel().last_reaped_at = now();
+    }
     tell(ProgramEvent::Gone { by_deadline: matches!(end, End::Deadline) });
 }
 

@@ -33,6 +33,8 @@ pub struct Kernel {
     pub lacks_programs: bool,
     /// How every program that starts on this machine fails.
     pub bad_release: Option<BadRelease>,
+    /// When the last process of a leased program was gone, in true time.
+    pub last_reaped_at: u64,
     /// Packages whose programs run on this machine, but answer no request.
     pub unresponsive: BTreeSet<PackageName>,
     /// The controller of the replicated resource, while it runs.

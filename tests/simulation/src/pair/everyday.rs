@@ -21,6 +21,8 @@ use crate::world::{now, sleep};
 
 /// Longer than `agent_grace` and a lease, and than any fence delay.
 const LONG: Duration = Duration::from_secs(21);
+/// The limit of P8, less a margin.
+const RESUMES_WITHIN: Duration = Duration::from_secs(4);
 
 impl<'a> Pair<'a> {
     fn active_on(&self, machine: &Machine) -> usize {
@@ -45,9 +47,13 @@ impl<'a> Pair<'a> {
 
         // A primary is promoted only with quorum, and a long lease outlasts the limit of P8.
         let stall = world.profile.ttl().duration() + world.pause(0, 1_000_000);
+        let stalled_at = now();
         Fault::Freeze(owner.index, Part::Both).inject(world, stall, u64::MAX).await;
-        if self.database.is_none() && stall < Duration::from_secs(4) {
-            wait_for("the packages to resume after a stall", || self.active_on(owner) == active).await?;
+        if self.database.is_none() && stall < RESUMES_WITHIN {
+            // A program that is slow to die also counts towards that limit.
+            let is_too_late = || owner.kernel().last_reaped_at > stalled_at + RESUMES_WITHIN.as_nanos() as u64;
+            wait_for("the packages to resume after a stall", || self.active_on(owner) == active || is_too_late())
+                .await?;
         }
 
         owner.kill(world, [Part::Keeper, Part::Both][self.chance.index(2)]);
