@@ -77,6 +77,9 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
         return Ok(());
     };
     if stored.definition == definition {
+        if !verb.no_wait && stored.view.owner.is_some() {
+            rollout::wait_if_pending(client, out, name, stored.view.revision).await?;
+        }
         out.say(&format!("package '{name}' is already stored with the same definition"));
         out.value(&serde_json::json!({"already": true, "revision": stored.view.revision}));
         return Ok(());

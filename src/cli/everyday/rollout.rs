@@ -101,6 +101,23 @@ pub(in crate::cli) async fn wait(
     }
 }
 
+/// Waits for the update that has stored `revision`, if it has not ended. Until then, it can still be rolled back.
+pub(in crate::cli) async fn wait_if_pending(
+    client: &Client,
+    out: &Out,
+    name: &PackageName,
+    revision: LogIndex,
+) -> Result<(), Failed> {
+    let current = status(client, name).await?;
+    // A rollback may have replaced the revision since the caller read it.
+    let is_open = current.restored || (current.step.is_some() && current.maintenance.is_none());
+    if current.began == Some(revision) && is_open {
+        out.progress(&format!("package '{name}' is still being updated to this definition"));
+        wait(client, out, ("update", name, revision), &mut ForcedStops::default()).await?;
+    }
+    Ok(())
+}
+
 /// Shows each step until there is none left, or maintenance suspends them.
 async fn follow_steps(client: &Client, out: &Out, action: &str, name: &PackageName) -> Result<RolloutStatus, Failed> {
     let detail: PackageDetail = client.get(Route::Package.of(name)).await?;

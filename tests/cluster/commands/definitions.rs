@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::support::bench::{Bench, PATIENCE, PKGCTL};
-use crate::support::commands::json;
+use crate::support::commands::{expect, json, run_script};
 
 /// A package with one program; `settings` are additional top-level lines.
 fn sleeper(name: &str, settings: &str) -> String {
@@ -256,4 +256,26 @@ fn apply_orders_changes_and_restarts_or_deletes_only_on_request() {
     let changes = apply(&bench, &format!("{dir} --prune"));
     assert_eq!(changes, ["delete a", "delete app", "delete db", "delete z", "create c"]);
     assert_eq!(names(&bench), ["b", "c"]);
+}
+
+#[lab]
+fn a_repeated_command_waits_for_the_update_that_is_in_progress() {
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
+    let db = sleeper("db", "");
+    let dir = directory(&bench, &[("db.toml", db.clone())]);
+    apply(&bench, &dir);
+    bench.ctl("n1", &["run", "db"]);
+    let crash = bench.lab.scratch().join("crash").display().to_string();
+    let command = format!("'/bin/sh', '-c', 'until [ -e {crash} ]; do sleep 0.05; done; exit 1'");
+    let bad = db.replace(r#""/bin/sleep", "1000""#, &command) + "update_watch = '5m'\n";
+    directory(&bench, &[("db.toml", bad), ("new.toml", sleeper("new", ""))]);
+    let update = format!("init db -f {dir}/db.toml --update --restart");
+    for repeated in [&format!("apply {dir} --restart"), &update] {
+        let script = format!(
+            "rm -f {crash}; $PKGCTL {update} --no-wait || exit 9; $PKGCTL {repeated} 2>&1 | while read -r line; do \
+             echo \"$line\"; case $line in *'still being updated'*) touch {crash};; esac; done"
+        );
+        expect(run_script(&bench, "n1", &script), 1, "the previous definition was restored");
+    }
+    assert_eq!(names(&bench), ["db"]);
 }

@@ -14,8 +14,10 @@ use self::plan::{Action, Plan, Step};
 use super::edit::update;
 use super::init::{self, Delete};
 use crate::cli::client::Client;
+use crate::cli::everyday::rollout;
 use crate::cli::exit::Failed;
 use crate::cli::print::{Out, count};
+use crate::package::PackageName;
 
 /// `pkgctl apply`.
 #[derive(Clone, Debug, Parser)]
@@ -47,15 +49,18 @@ pub(in crate::cli) async fn apply(client: &Client, out: &Out, verb: &Apply) -> R
         if !verb.restart {
             refuse_restarts(&plan).map_err(|failed| failed.with_found(&summary(&plan, verb, 0)))?;
         }
+        let stopped_at = |failed: Failed, name: &PackageName, done: usize| {
+            let total = plan.steps.len();
+            let progress =
+                format!("apply stopped at package '{name}' after {done} of {total} changes; run it again to continue");
+            failed.and(&progress).with_found(&summary(&plan, verb, done))
+        };
+        for (name, revision) in &plan.running {
+            let ended = rollout::wait_if_pending(client, &out.nested(), name, *revision).await;
+            ended.map_err(|failed| stopped_at(failed, name, 0))?;
+        }
         for (done, step) in plan.steps.iter().enumerate() {
-            execute(client, &out.nested(), step, verb).await.map_err(|failed| {
-                let progress = format!(
-                    "apply stopped at package '{}' after {done} of {} changes; run it again to continue",
-                    step.name,
-                    plan.steps.len()
-                );
-                failed.and(&progress).with_found(&summary(&plan, verb, done))
-            })?;
+            execute(client, &out.nested(), step, verb).await.map_err(|failed| stopped_at(failed, &step.name, done))?;
         }
     }
     if !plan.unlisted.is_empty() {

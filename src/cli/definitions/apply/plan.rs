@@ -15,6 +15,7 @@ use crate::cli::definitions::show;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
+use crate::engine::LogIndex;
 use crate::engine::apply::batch::{Batch, BatchPlan};
 use crate::package::parse::take_advice;
 use crate::package::text::interruption;
@@ -53,6 +54,8 @@ pub(super) struct Plan {
     /// In the order of execution.
     pub steps: Vec<Step>,
     pub unchanged: Vec<PackageName>,
+    /// The revisions of the unchanged packages that have an owner. An earlier command may have left their update in progress.
+    pub running: Vec<(PackageName, LogIndex)>,
     /// Stored packages that have no file and are kept.
     pub unlisted: Vec<PackageName>,
 }
@@ -107,7 +110,9 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
         return Err(refusal(&problems));
     }
     let steps = planned.order.iter().map(|name| step(name, valid.get(name), stored.get(name))).collect();
-    Ok(Plan { steps, unchanged, unlisted })
+    let views = unchanged.iter().filter_map(|name| stored.get(name)).map(|detail| &detail.view);
+    let running = views.filter(|view| view.owner.is_some()).map(|view| (view.name.clone(), view.revision)).collect();
+    Ok(Plan { steps, unchanged, running, unlisted })
 }
 
 fn refusal(problems: &[String]) -> Failed {
