@@ -2,7 +2,7 @@
 //!
 //! If a log has grown far beyond the size limit between two checks, only its end is kept. The writers of a package's
 //! log wait between the copy and the truncation (`host::timed_log`). Other logs lose what is written in those few
-//! microseconds. A client that follows a log continues at its new beginning.
+//! microseconds.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};

@@ -22,7 +22,7 @@ use crate::api::types::{LogPart, LogWindow};
 use crate::blocking;
 use crate::engine::reporting::log_times::{TIMESTAMPS_HEADER, stamp, timed_lines};
 use crate::engine::reporting::package_log::{CHUNK_MAX_BYTES, OFFSETS_PER_FILE, ROTATED_COPIES, merge};
-use crate::engine::{NodeId, Rejected};
+use crate::engine::{NodeId, Rejected, WallMillis};
 use crate::package::PackageName;
 
 /// Polling interval for a log on this node.
@@ -31,6 +31,8 @@ const LOCAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REMOTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest a request may wait, in milliseconds.
 const WAIT_MAX_MS: u64 = 30_000;
+/// How far a client can be behind at a rotation and still get every line, in milliseconds.
+const RECENT_MS: u64 = 300_000;
 /// Header with the offset at which to continue reading.
 pub(crate) const NEXT_OFFSET: &str = "x-next-offset";
 /// Header with the cursor at which to continue reading the journal.
@@ -76,10 +78,18 @@ pub async fn log<D: Backend>(
     let every = if elsewhere.is_some() || has_journal { REMOTE_POLL_INTERVAL } else { LOCAL_POLL_INTERVAL };
     let mut left = wanted.within_ms.min(WAIT_MAX_MS) / u64::try_from(every.as_millis()).unwrap_or(u64::MAX);
     loop {
-        let part = match elsewhere {
-            Some(node) => backend.log_of(node, package.clone(), window).await?,
-            None => backend.own_log(&package, window).await.map_err(|e| failed(&path, &e))?,
-        };
+        let mut part = read_on(&backend, elsewhere, &package, window).await?;
+        // A client that follows the log gets the rest of the rotated copy before the new beginning.
+        if let Some(offset) = wanted.offset
+            && wanted.within_ms > 0
+            && (part.next + 1..OFFSETS_PER_FILE).contains(&offset)
+        {
+            let rotated = LogWindow { offset: Some(OFFSETS_PER_FILE + offset), tail: None };
+            let rest = read_on(&backend, elsewhere, &package, rotated).await?;
+            if is_recent(&rest, backend.wall()) {
+                part = LogPart { next: offset + rest.bytes.len() as u64, ..rest };
+            }
+        }
         let journal =
             if has_journal { journal(&backend, elsewhere, &package, &wanted).await? } else { JournalPart::default() };
         if !part.bytes.is_empty() || !journal.entries.is_empty() || left == 0 {
@@ -98,6 +108,23 @@ pub async fn log<D: Backend>(
         left -= 1;
         tokio::time::sleep(every).await;
     }
+}
+
+async fn read_on<D: Backend>(
+    backend: &D,
+    elsewhere: Option<NodeId>,
+    package: &PackageName,
+    window: LogWindow,
+) -> Result<LogPart, ApiError> {
+    match elsewhere {
+        Some(node) => Ok(backend.log_of(node, package.clone(), window).await?),
+        None => backend.own_log(package, window).await.map_err(|e| failed(&backend.log_file(package), &e)),
+    }
+}
+
+/// Tells a rotation from a truncation, after which the newest copy is unrelated to the client's offset.
+fn is_recent(part: &LogPart, now: WallMillis) -> bool {
+    part.times.iter().filter_map(|stretch| stretch.time).any(|time| now.0.saturating_sub(time.0) < RECENT_MS)
 }
 
 /// The journal entries for a request. A journal that cannot be read must not hide the log file, so the first response notes the error.
@@ -241,10 +268,21 @@ fn failed(path: &FilePath, error: &std::io::Error) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::reporting::log_times::Stretch;
 
     async fn end(path: &FilePath, tail: u64) -> (String, u64) {
         let part = read_log(path, LogWindow { offset: None, tail: Some(tail) }).await.unwrap();
         (String::from_utf8(part.bytes).unwrap(), part.next)
+    }
+
+    #[test]
+    fn a_follower_gets_only_recent_lines_of_a_rotated_copy() {
+        let now = WallMillis(2 * RECENT_MS);
+        for (time, expected) in [(Some(now), true), (Some(WallMillis(RECENT_MS)), false), (None, false)] {
+            let part = LogPart { next: 1, bytes: b"\n".to_vec(), times: vec![Stretch { length: 1, time }] };
+            assert_eq!(is_recent(&part, now), expected, "{time:?}");
+        }
+        assert!(!is_recent(&LogPart::default(), now));
     }
 
     #[tokio::test]

@@ -48,6 +48,31 @@ fn logs_follows_a_package_across_nodes_and_rotations() {
 }
 
 #[lab]
+fn a_follower_gets_the_lines_that_were_written_just_before_a_rotation() {
+    let Some(bench) = cluster(&["n1", "n2"]) else { return };
+    let more = bench.lab.scratch().join("more");
+    let printer =
+        format!("seq 10000; until [ -e {} ]; do sleep 0.02; done; echo unread; exec sleep 1001", more.display());
+    start(&bench, "web", &program("web", &["/bin/sh", &script(&bench, "printer", &printer)]));
+    let path = bench.lab.place("n1").disk.join("var/log/pkgctl/packages/web.log");
+    let text = || fs::read_to_string(&path).unwrap_or_default();
+    let length = || fs::metadata(&path).unwrap().len();
+    bench.until("the first lines are written", || text().contains("10000\n"));
+    let offset = length();
+    fs::write(&more, "").unwrap();
+    bench.until("the last line is written", || text().contains("unread\n"));
+    fs::File::options().write(true).open(&path).unwrap().set_len(17 << 20).unwrap();
+    bench.until("the log is rotated", || length() < offset);
+
+    for node in ["n1", "n2"] {
+        let follow =
+            |offset: u64| get(&bench, node, &format!("/v1/packages/web/log?node=n1&within_ms=1&offset={offset}")).body;
+        assert!(String::from_utf8_lossy(&follow(offset)).contains("unread\n"), "through {node}");
+        assert!(!follow(17 << 20).contains(&0), "the end of the copy leads to the new log");
+    }
+}
+
+#[lab]
 fn output_without_timestamps_is_selected_and_merged_by_its_time_of_capture() {
     let Some(bench) = cluster(&["n1", "n2"]) else { return };
     let dir = bench.lab.scratch().display().to_string();
