@@ -92,15 +92,25 @@ pub(super) async fn maintain(places: Places, age: Duration, packages: impl Fn() 
 /// Deletes the old logs, rotated copies and indexes of deleted packages.
 fn expire(directory: &Path, existing: &BTreeSet<PackageName>, age: Duration) {
     for path in files_in(directory) {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let package = name.trim_start_matches('.').rsplit_once(".log").and_then(|(name, _)| name.parse().ok());
-        if package.is_some_and(|package: PackageName| !existing.contains(&package))
+        if package_of(&path).is_some_and(|package| !existing.contains(&package))
             && is_older(&path, age)
             && let Err(error) = fs::remove_file(&path)
         {
             tracing::warn!(path = %path.display(), "cannot delete this log of a deleted package: {error}");
         }
     }
+}
+
+/// `None` unless pkgctl gives such a name to a log, a rotated copy or an index.
+fn package_of(path: &Path) -> Option<PackageName> {
+    let name = path.file_name()?.to_str()?;
+    let log = match name.strip_prefix('.') {
+        Some(index) => index.strip_suffix(".times")?,
+        None => name,
+    };
+    let (package, suffix) = log.rsplit_once(".log")?;
+    let is_own = suffix.is_empty() || (0..=ROTATED_COPIES).any(|number| suffix == format!(".{number}"));
+    if is_own { package.parse().ok() } else { None }
 }
 
 fn files_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -218,7 +228,7 @@ mod tests {
     #[test]
     fn only_old_files_of_deleted_packages_expire() {
         let dir = tempfile::tempdir().unwrap();
-        let kept = [".db.log.times", "db.log", "db.log.1", "notes.txt", "recent.log"];
+        let kept = [".db.log.times", "db.log", "db.log.1", "gone.log.2.gz", "gone.log.keep", "notes.txt", "recent.log"];
         for name in kept.iter().chain(&["db.log.old.log", "gone.log", "gone.log.2", ".gone.log.2.times"]) {
             let file = File::create(dir.path().join(name)).unwrap();
             if *name != "recent.log" {
