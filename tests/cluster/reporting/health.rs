@@ -119,6 +119,7 @@ fn doctor_is_brief_for_sixty_packages_and_suggests_only_moves_that_work() {
     assert_eq!(verbose.matches("has never run on").count(), 60, "{verbose}");
     let suggestions = || verbose.split('`').filter_map(|part| part.strip_prefix("pkgctl "));
     assert!(suggestions().all(|command| !command.starts_with("move p59")), "{verbose}");
+    assert!(verbose.contains("test it by moving 'p58'"), "{verbose}");
     let tried = suggestions().filter(|command| ["move p01 ", "move p58 "].iter().any(|it| command.starts_with(it)));
     assert_eq!(tried.map(|command| expect(run(&bench, "n1", command), 0, "moved from")).count(), 2, "{verbose}");
 }

@@ -32,10 +32,10 @@ pub(super) fn check(survey: &Survey) -> Vec<Finding> {
 fn placement(survey: &Survey, view: &PackageView) -> Vec<Finding> {
     let name = &view.name;
     let Some(owner) = &view.owner else { return Vec::new() };
-    let avoids = |one, other| survey.apart_from.get(one).is_some_and(|avoided| avoided.contains(other));
+    let avoids = |one, other| survey.constraints.get(one).is_some_and(|own| own.apart_from.contains(other));
     let is_neighbour =
         |other: &PackageName| survey.status.packages.iter().any(|it| it.name == *other && it.owner == view.owner);
-    let avoided = survey.apart_from.get(name).into_iter().flatten();
+    let avoided = survey.constraints.get(name).into_iter().flat_map(|own| &own.apart_from);
     // A mutual constraint is reported once.
     let violated = avoided.filter(|other| is_neighbour(other) && (name < *other || !avoids(*other, name)));
     let finding = |other| {

@@ -54,9 +54,15 @@ fn unverified(survey: &Survey, view: &PackageView) -> Vec<Finding> {
             format!("the current definition of '{name}' has never run on {untried}")
         };
         let message = format!("{what}; probes cover neither firewall rules nor the content that it serves");
-        let (kind, remedy) = match test_target {
-            Some(node) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
-            None => (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`")),
+        let base = survey.constraints.get(name).and_then(|constraints| constraints.with.first());
+        let (kind, remedy) = match (test_target, base) {
+            (Some(node), _) => (FindingKind::Untried, format!("test it with `pkgctl move {name} --to {node}`")),
+            (None, Some(base)) => {
+                (FindingKind::Unmovable, format!("test it by moving '{base}', with which it must run"))
+            }
+            (None, None) => {
+                (FindingKind::Unmovable, format!("test it once a switchover is possible; see `pkgctl why {name}`"))
+            }
         };
         findings.push(Finding::advice(kind, message, remedy).packages([name]));
     }

@@ -21,7 +21,7 @@ use crate::engine::reporting::drift::FileReport;
 use crate::engine::reporting::view::PackageView;
 use crate::engine::scheduling::forecast::Forecast;
 use crate::engine::scheduling::placement::readiness::ReadinessView;
-use crate::package::{NodeName, PackageName};
+use crate::package::{Constraints, NodeName, PackageName};
 
 /// Packages that are checked at the same time. A check can run scripts on every node.
 const CONCURRENT_CHECKS: usize = 4;
@@ -41,8 +41,8 @@ pub(super) struct Survey {
     pub losses: BTreeMap<NodeName, Forecast>,
     /// The live check of each package that should be running.
     pub checks: BTreeMap<PackageName, Vec<Examined>>,
-    /// The `apart_from` setting of each package that should be running.
-    pub apart_from: BTreeMap<PackageName, BTreeSet<PackageName>>,
+    /// The constraints of each package that should be running.
+    pub constraints: BTreeMap<PackageName, Constraints>,
     /// The copies of replicated resources.
     pub replicas: Vec<ReplicaView>,
     /// The verdicts on each package's nodes.
@@ -73,7 +73,7 @@ impl Survey {
         let mut replicas = Vec::new();
         let mut losses = BTreeMap::new();
         let mut checks = BTreeMap::new();
-        let mut apart_from = BTreeMap::new();
+        let mut constraints = BTreeMap::new();
         let mut verdicts = BTreeMap::<_, Vec<_>>::new();
         if !status.stale {
             let all: Vec<ReadinessView> =
@@ -98,9 +98,7 @@ impl Survey {
             let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
             while let Some((name, stored, result)) = results.next().await {
                 match stored {
-                    Ok(stored) => {
-                        apart_from.insert(name.clone(), stored.definition.constraints.apart_from.into_iter().collect());
-                    }
+                    Ok(stored) => drop(constraints.insert(name.clone(), stored.definition.constraints)),
                     Err(failed) => gaps.add(&format!("the constraints of package '{name}'"), &failed),
                 }
                 match result {
@@ -123,7 +121,7 @@ impl Survey {
             fences,
             losses,
             checks,
-            apart_from,
+            constraints,
             replicas,
             verdicts,
             fence_tests,
