@@ -76,12 +76,13 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
         out.value(&Defined::new(changed, lacking));
         return Ok(());
     };
+    let mut forced = ForcedStops::default();
     if stored.definition == definition {
-        if !verb.no_wait && stored.view.owner.is_some() {
-            rollout::wait_if_pending(client, out, name, stored.view.revision).await?;
+        if !verb.no_wait {
+            rollout::wait_if_pending(client, out, &stored.view, &mut forced).await?;
         }
         out.say(&format!("package '{name}' is already stored with the same definition"));
-        out.value(&serde_json::json!({"already": true, "revision": stored.view.revision}));
+        out.value(&forced.added_to(serde_json::json!({"already": true, "revision": stored.view.revision})));
         return Ok(());
     }
     out.say(&diff(&stored.definition, &definition));
@@ -92,16 +93,15 @@ pub(super) async fn store(client: &Client, out: &Out, verb: &Init, loaded: Loade
         .await
         .map_err(|refusal| checked.locate_refusal(refusal))?;
     let index = changed.index;
-    let mut forced = ForcedStops::default();
     let after = rollout::status(&client.after_change(), name).await?;
     let is_rolled_out = after.began == Some(index);
     let is_pending = is_rolled_out && after.step.is_some();
     let maintenance = if is_pending { after.maintenance } else { None };
-    let waits = !verb.no_wait && maintenance.is_none() && stored.view.owner.is_some();
+    let waits = !verb.no_wait && maintenance.is_none();
     if waits && is_rolled_out {
-        rollout::wait(client, out, ("update", name, index), &mut forced).await?;
+        rollout::wait_for_update(client, out, &stored.view, index, &mut forced).await?;
     }
-    if waits {
+    if waits && stored.view.owner.is_some() {
         crate::cli::administration::replica::until_reloaded(
             &client.after_change(),
             out,

@@ -101,19 +101,40 @@ pub(in crate::cli) async fn wait(
     }
 }
 
-/// Waits for the update that has stored `revision`, if it has not ended. Until then, it can still be rolled back.
+/// Waits for the update that has stored `revision`. A package that was down `before` need not run afterwards.
+pub(in crate::cli) async fn wait_for_update(
+    client: &Client,
+    out: &Out,
+    before: &PackageView,
+    revision: LogIndex,
+    forced: &mut ForcedStops,
+) -> Result<(), Failed> {
+    let name = &before.name;
+    if before.owner.is_some() {
+        wait(client, out, ("update", name, revision), forced).await?;
+        return Ok(());
+    }
+    let ended = follow_steps(&client.after_change(), out, "update", name).await?;
+    match failure(ended.outcome("update", name, revision)) {
+        Some(failed) => Err(failed.with_found(&json!({"restored": ended.restored}))),
+        None => Ok(()),
+    }
+}
+
+/// Waits for the update that has stored the package's definition, if it has not ended. Until then, it can still be rolled back.
 pub(in crate::cli) async fn wait_if_pending(
     client: &Client,
     out: &Out,
-    name: &PackageName,
-    revision: LogIndex,
+    stored: &PackageView,
+    forced: &mut ForcedStops,
 ) -> Result<(), Failed> {
+    let PackageView { name, revision, .. } = stored;
     let current = status(client, name).await?;
     // A rollback may have replaced the revision since the caller read it.
     let is_open = current.restored || (current.step.is_some() && current.maintenance.is_none());
-    if current.began == Some(revision) && is_open {
+    if current.began == Some(*revision) && is_open {
         out.progress(&format!("package '{name}' is still being updated to this definition"));
-        wait(client, out, ("update", name, revision), &mut ForcedStops::default()).await?;
+        wait_for_update(client, out, stored, *revision, forced).await?;
     }
     Ok(())
 }

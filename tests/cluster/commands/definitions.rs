@@ -1,6 +1,7 @@
 //! `new`, `show`, `list`, `edit` and `apply`, and files as arguments.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
@@ -278,4 +279,35 @@ fn a_repeated_command_waits_for_the_update_that_is_in_progress() {
         expect(run_script(&bench, "n1", &script), 1, "the previous definition was restored");
     }
     assert_eq!(names(&bench), ["db"]);
+}
+
+#[lab]
+fn a_command_waits_for_the_update_of_a_package_without_an_owner() {
+    let Some(bench) = Bench::founded(&["n1"]) else { return };
+    let gate = bench.lab.scratch().join("gate").display().to_string();
+    let script = bench.lab.scratch().join("base");
+    let start = format!("until [ -e {gate} ]; do sleep 0.05; done; sleep 1000 &");
+    fs::write(&script, format!("#!/bin/sh\ncase $1 in start) {start} ;; esac\n")).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
+    let base = format!("name = 'base'\nnodes = ['n1']\n[[resource]]\nkind = 'script'\nscript = {script:?}\n");
+    let app = sleeper("app", "after = ['base']");
+    let dir = directory(&bench, &[("base.toml", base), ("app.toml", app.clone())]);
+    apply(&bench, &dir);
+    fs::write(&gate, "").unwrap();
+    directory(&bench, &[("app.toml", app.replace(r#""/bin/sleep", "1000""#, "'/bin/false'"))]);
+
+    let first = format!(
+        "(until $PKGCTL show app | grep /bin/false; do sleep 0.05; done; touch {gate}) & $PKGCTL apply {dir} --restart"
+    );
+    let repeated = format!(
+        "$PKGCTL init app -f {dir}/app.toml --update --no-wait || exit 9; $PKGCTL apply {dir} 2>&1 | while read -r line; \
+         do echo \"$line\"; case $line in *'still being updated'*) touch {gate};; esac; done"
+    );
+    for commands in [first, repeated] {
+        bench.ctl("n1", &["run", "base", "app"]);
+        fs::remove_file(&gate).unwrap();
+        bench.ctl("n1", &["restart", "base", "--no-wait"]);
+        bench.until("app waits for its base", || json(&bench, "status app").1["view"]["owner"].is_null());
+        expect(run_script(&bench, "n1", &commands), 1, "the previous definition was restored");
+    }
 }

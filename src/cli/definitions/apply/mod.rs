@@ -16,6 +16,7 @@ use super::init::{self, Delete};
 use crate::cli::client::Client;
 use crate::cli::everyday::rollout;
 use crate::cli::exit::Failed;
+use crate::cli::forced::ForcedStops;
 use crate::cli::print::{Out, count};
 use crate::package::PackageName;
 
@@ -55,9 +56,10 @@ pub(in crate::cli) async fn apply(client: &Client, out: &Out, verb: &Apply) -> R
                 format!("apply stopped at package '{name}' after {done} of {total} changes; run it again to continue");
             failed.and(&progress).with_found(&summary(&plan, verb, done))
         };
-        for (name, revision) in &plan.running {
-            let ended = rollout::wait_if_pending(client, &out.nested(), name, *revision).await;
-            ended.map_err(|failed| stopped_at(failed, name, 0))?;
+        // An earlier command may have left an update in progress.
+        for view in &plan.unchanged {
+            let ended = rollout::wait_if_pending(client, &out.nested(), view, &mut ForcedStops::default()).await;
+            ended.map_err(|failed| stopped_at(failed, &view.name, 0))?;
         }
         for (done, step) in plan.steps.iter().enumerate() {
             execute(client, &out.nested(), step, verb).await.map_err(|failed| stopped_at(failed, &step.name, done))?;
@@ -125,5 +127,6 @@ fn summary(plan: &Plan, verb: &Apply, done: usize) -> Value {
         })
     };
     let changes: Vec<Value> = plan.steps.iter().enumerate().map(step).collect();
-    json!({"dry_run": verb.dry_run, "changes": changes, "unchanged": plan.unchanged, "unlisted": plan.unlisted})
+    let unchanged: Vec<&PackageName> = plan.unchanged.iter().map(|view| &view.name).collect();
+    json!({"dry_run": verb.dry_run, "changes": changes, "unchanged": unchanged, "unlisted": plan.unlisted})
 }

@@ -15,8 +15,8 @@ use crate::cli::definitions::show;
 use crate::cli::everyday::status::outside;
 use crate::cli::exit::Failed;
 use crate::cli::print::Out;
-use crate::engine::LogIndex;
 use crate::engine::apply::batch::{Batch, BatchPlan};
+use crate::engine::reporting::view::PackageView;
 use crate::package::parse::take_advice;
 use crate::package::text::interruption;
 use crate::package::{Conflict, NodeProblem, PackageName, conflicts, diff, restart_needed};
@@ -53,9 +53,7 @@ pub(super) struct Step {
 pub(super) struct Plan {
     /// In the order of execution.
     pub steps: Vec<Step>,
-    pub unchanged: Vec<PackageName>,
-    /// The revisions of the unchanged packages that have an owner. An earlier command may have left their update in progress.
-    pub running: Vec<(PackageName, LogIndex)>,
+    pub unchanged: Vec<PackageView>,
     /// Stored packages that have no file and are kept.
     pub unlisted: Vec<PackageName>,
 }
@@ -88,7 +86,7 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
                 continue;
             }
         }
-        unchanged.push(name.clone());
+        unchanged.push(stored[name].view.clone());
     }
     let has_no_file = |name: &&PackageName| is_directory && !valid.contains_key(*name) && !invalid.contains(*name);
     let mut unlisted: Vec<PackageName> = stored.keys().filter(has_no_file).cloned().collect();
@@ -110,9 +108,7 @@ pub(super) async fn plan(client: &Client, out: &Out, verb: &Apply) -> Result<Pla
         return Err(refusal(&problems));
     }
     let steps = planned.order.iter().map(|name| step(name, valid.get(name), stored.get(name))).collect();
-    let views = unchanged.iter().filter_map(|name| stored.get(name)).map(|detail| &detail.view);
-    let running = views.filter(|view| view.owner.is_some()).map(|view| (view.name.clone(), view.revision)).collect();
-    Ok(Plan { steps, unchanged, running, unlisted })
+    Ok(Plan { steps, unchanged, unlisted })
 }
 
 fn refusal(problems: &[String]) -> Failed {
