@@ -174,7 +174,8 @@ impl<P: Platform> Agent<P> {
 
     /// Waits until an entry beyond `after` is applied.
     pub(crate) async fn entry_after(&self, after: LogIndex) {
-        while self.consensus.applied_after(after, Duration::from_secs(3600)).await <= after {}
+        const ANY_LONG_TIME: Duration = Duration::from_hours(1);
+        while self.consensus.applied_after(after, ANY_LONG_TIME).await <= after {}
     }
 
     /// This node's wall clock.

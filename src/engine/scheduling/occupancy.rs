@@ -20,8 +20,6 @@ pub(crate) struct Occupancy<'s> {
 pub struct Load<'s> {
     packages: BTreeMap<&'s PackageName, &'s PackageEntry>,
     used: BTreeMap<&'s str, u64>,
-    /// For each package, the node's packages that name it in `apart_from`.
-    avoided_by: BTreeMap<&'s PackageName, BTreeSet<&'s PackageName>>,
 }
 
 /// Where packages are still owned. Unlike in [`Occupancy`], a package that is halted or moving counts until it is released.
@@ -130,7 +128,7 @@ impl<'s> Load<'s> {
         let mut load =
             Self { packages: entries.iter().map(|entry| (entry.name(), *entry)).collect(), ..Self::default() };
         for entry in entries {
-            load.add_constraints(entry);
+            load.add_needs(entry);
         }
         load
     }
@@ -138,16 +136,12 @@ impl<'s> Load<'s> {
     /// Adds a package.
     pub fn put(&mut self, entry: &'s PackageEntry) {
         if self.packages.insert(entry.name(), entry).is_none() {
-            self.add_constraints(entry);
+            self.add_needs(entry);
         }
     }
 
-    fn add_constraints(&mut self, entry: &'s PackageEntry) {
-        let Package { name, constraints, .. } = &entry.definition;
-        for other in &constraints.apart_from {
-            self.avoided_by.entry(other).or_default().insert(name);
-        }
-        for (what, count) in &constraints.needs {
+    fn add_needs(&mut self, entry: &'s PackageEntry) {
+        for (what, count) in &entry.definition.constraints.needs {
             *self.used.entry(what).or_default() += u64::from(*count);
         }
     }
@@ -155,11 +149,7 @@ impl<'s> Load<'s> {
     /// Removes a package.
     pub fn take(&mut self, package: &PackageName) {
         let Some(entry) = self.packages.remove(package) else { return };
-        let constraints = &entry.definition.constraints;
-        for other in &constraints.apart_from {
-            self.avoided_by.entry(other).or_default().remove(package);
-        }
-        for (what, count) in &constraints.needs {
+        for (what, count) in &entry.definition.constraints.needs {
             self.used.entry(what).and_modify(|used| *used -= u64::from(*count));
         }
     }
@@ -184,9 +174,8 @@ impl<'s> Load<'s> {
         capacities: Option<&BTreeMap<String, u32>>,
     ) -> Result<(), Obstacle> {
         let Package { name, constraints, .. } = &entry.definition;
-        let avoided = constraints.apart_from.iter().filter(|other| self.packages.contains_key(*other));
-        let avoiding = self.avoided_by.get(name).into_iter().flatten().copied();
-        if let Some(other) = avoided.chain(avoiding).filter(|other| *other != name).min() {
+        if let Some(other) = entry.separated().filter(|other| *other != name && self.packages.contains_key(other)).min()
+        {
             return Err(Obstacle::Apart { other: other.clone() });
         }
         for (what, needed) in &constraints.needs {
