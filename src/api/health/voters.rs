@@ -175,8 +175,9 @@ pub(super) fn keeper_answers(local: &Local, node: NodeId) -> bool {
 fn agent_diagnosis(state: &State, node: NodeId) -> String {
     let port = state.nodes.get(&node).map_or(0, |node| node.address.port());
     format!(
-        "it is running and answers over UDP, but has no lease: its agent has stopped, a firewall is blocking TCP port \
-         {port}, or the network drops full-size packets because of an MTU mismatch"
+        "it is running and answers over UDP, but has no lease: a resource of its previous lease cannot be stopped, \
+         its agent has stopped, a firewall is blocking TCP port {port}, or the network drops full-size packets \
+         because of an MTU mismatch"
     )
 }
 
