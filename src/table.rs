@@ -11,10 +11,9 @@ use crate::display_control::is_display_control;
 /// Prints a table to standard output. Write errors are ignored, because the exit code reports the command's result.
 pub fn print_table(head: &[&str], rows: &[Vec<String>]) {
     let bold = if std::io::stdout().is_terminal() { Style::new().bold() } else { Style::new() };
-    for (at, line) in lines(head, rows).iter().enumerate() {
-        let style = if at == 0 { bold } else { Style::new() };
-        let _ = writeln!(anstream::stdout(), "{style}{line}{style:#}");
-    }
+    let mut lines = lines(head, rows);
+    lines[0] = format!("{bold}{}{bold:#}", lines[0]);
+    let _ = writeln!(anstream::stdout(), "{}", lines.join("\n"));
 }
 
 /// The aligned lines of a table. Cells beyond the columns of `head` are ignored.
