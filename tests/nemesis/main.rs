@@ -12,6 +12,7 @@
 mod api_client;
 mod check;
 mod clients;
+mod disks;
 mod fault;
 mod history;
 mod lap;

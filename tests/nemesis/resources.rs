@@ -10,8 +10,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use pkgctl::lab::SharedDisk;
 
+use crate::disks::Disks;
 use crate::testbed::PKGCTL;
 
 /// Determines how quickly a script detects that its program has exited.
@@ -21,22 +21,15 @@ const CHECK: &str = "check = { every = \"500ms\", failures = 2 }\n";
 pub struct Resources {
     /// The control script, or `None` if the program runs directly.
     script: Option<PathBuf>,
-    /// The disk and mount point of a filesystem that precedes the program.
-    disk: Option<(SharedDisk, PathBuf)>,
+    /// The disks and mount point of a filesystem that precedes the program.
+    disk: Option<(Disks, PathBuf)>,
 }
 
 impl Resources {
-    /// Every third package gets a script, and every fourth a filesystem. Their files are in `scratch`.
-    pub fn new(number: usize, name: &str, scratch: &Path) -> Self {
+    /// Every third package gets a script. It and the mount point are in `scratch`.
+    pub fn new(number: usize, name: &str, disks: Option<Disks>, scratch: &Path) -> Self {
         let script = (number % 3 == 2).then(|| scratch.join(name));
-        let made = (number % 4 == 1).then(|| SharedDisk::make(&scratch.join(format!("{name}.image"))));
-        let disk = made.and_then(|made| match made {
-            Ok(disk) => Some((disk, scratch.join(format!("{name}.mount")))),
-            Err(why) => {
-                println!("{name} holds no filesystem: {why}");
-                None
-            }
-        });
+        let disk = disks.map(|disks| (disks, scratch.join(format!("{name}.mount"))));
         Self { script, disk }
     }
 
@@ -45,8 +38,8 @@ impl Resources {
         let (at, beats) = (at.to_string(), beats.display().to_string());
         let words = ["demo-program", "--listen", &at, "--beats", &beats];
         let restarts = format!("restarts = {restarts}\n");
-        let filesystem = self.disk.as_ref().map(|(disk, mount)| {
-            let device = disk.device();
+        let filesystem = self.disk.as_ref().map(|(disks, mount)| {
+            let device = disks.path();
             format!(
                 "[[resource]]\nkind = \"filesystem\"\ndevice = {device:?}\nmount = {mount:?}\ntype = \"ext4\"\nunfenced = true\n\
                  failover_without_fencing = true\n"

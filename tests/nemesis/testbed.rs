@@ -1,5 +1,6 @@
 //! The testbed: five nodes in a lab, and ten packages whose node lists are generated from the seed.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use pkgctl::package::{Package, parse};
 
 use crate::api_client::{ApiClient, Response};
 use crate::check::alive::headline;
+use crate::disks::Disks;
 use crate::resources::Resources;
 use test_support::{ClusterBuilder, Random};
 
@@ -88,7 +90,14 @@ impl Testbed {
     /// Builds the nodes without creating a cluster. Disabling `leased` tests that the checks detect a split-brain.
     /// Returns `None` if namespaces are unavailable.
     pub fn build(random: &mut Random, leased: bool) -> Result<Option<Self>> {
-        let command = if leased { agent } else { unleased };
+        let disks: Vec<Option<Disks>> = (0..PACKAGES).map(Disks::for_package).collect();
+        let attach = |node| disks.iter().flatten().map(|disks| disks.attach(node)).collect::<String>();
+        let boot: BTreeMap<&str, String> = NODES.into_iter().zip((0..).map(attach)).collect();
+        let command = move |place: &LabNode| {
+            let script = format!("{}exec \"$@\"", boot[place.name.as_str()]);
+            let shell = ["/bin/sh", "-ec", &script, "boot"].map(str::to_owned);
+            shell.into_iter().chain(if leased { agent(place) } else { unleased(place) }).collect()
+        };
         let spec = LabSpec::new(PKGCTL, &NODES).command(command).small(SMALL, STATE, SMALL_BYTES);
         let lab = match Lab::build(spec) {
             Ok(lab) => lab,
@@ -98,7 +107,11 @@ impl Testbed {
             }
             Err(e) => return Err(e.into()),
         };
-        let targets = (0..PACKAGES).map(|number| target(&lab, number, random)).collect::<Result<_>>()?;
+        let targets = disks
+            .into_iter()
+            .enumerate()
+            .map(|(number, disks)| target(&lab, number, disks, random))
+            .collect::<Result<_>>()?;
         Ok(Some(Self { lab, targets }))
     }
 
@@ -231,7 +244,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-fn target(lab: &Lab, number: usize, random: &mut Random) -> Result<Target> {
+fn target(lab: &Lab, number: usize, disks: Option<Disks>, random: &mut Random) -> Result<Target> {
     let mut nodes = NODES.to_vec();
     // The first few of a shuffled list: at least two, so that one may be lost.
     for at in (1..nodes.len()).rev() {
@@ -240,7 +253,7 @@ fn target(lab: &Lab, number: usize, random: &mut Random) -> Result<Target> {
     nodes.truncate(2 + random.index(NODES.len() - 1));
     let name = format!("pkg{number}");
     let address: Ipv4Addr = floating_address(u8::try_from(number)?);
-    let resources = Resources::new(number, &name, lab.scratch());
+    let resources = Resources::new(number, &name, disks, lab.scratch());
     Ok(Target { beats: lab.beats_for(&name)?, name, nodes, at: SocketAddr::from((address, PORT)), resources })
 }
 
