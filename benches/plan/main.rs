@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pkgctl::engine::model::separations::index_separations;
+use pkgctl::engine::model::references::index_separations;
 use pkgctl::engine::model::state::{
     Cluster, Desired, Eligibility, Node, Ownership, PackageEntry, Phase, PhaseReport, Session, State, VoterLife,
 };

@@ -13,7 +13,7 @@ use pkgctl::engine::membership::fence::{Awaiting, FenceAction, FenceDevice, TIME
 use pkgctl::engine::membership::standalone::{Confirmation, Former, Standalone};
 use pkgctl::engine::model::command::StopScope;
 use pkgctl::engine::model::level::ProgramVersion;
-use pkgctl::engine::model::separations::index_separations;
+use pkgctl::engine::model::references::index_separations;
 use pkgctl::engine::model::state::{
     Cluster, DatagramKey, Desired, Eligibility, Ending, Node, Ownership, PackageEntry, Phase, PhaseReport, Session,
     State, VoterLife,

@@ -3,6 +3,7 @@
 //! Both functions destructure [`State`] without `..`, so that a new field does not compile until it is placed in a group.
 //! Old logs must replay equally: to clean up a field that a released level keeps, add a [`Feature`].
 
+use crate::engine::model::references;
 use crate::engine::model::state::PackageEntry;
 use crate::engine::{Feature, NodeId, State};
 use crate::package::{NodeName, PackageName};
@@ -219,7 +220,7 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         rotation: _,
         roll: _,
     } = state;
-    packages.remove(package);
+    references::remove(packages, package);
     was_unenforced.remove(package);
     containment.remove(package);
     switchovers.remove(package);
@@ -240,9 +241,5 @@ pub(super) fn remove_package(state: &mut State, package: &PackageName) {
         for node in maintenance.nodes.values_mut() {
             node.packages.remove(package);
         }
-    }
-    for entry in packages.values_mut() {
-        entry.needed_by.remove(package);
-        entry.avoided_by.remove(package);
     }
 }

@@ -6,7 +6,7 @@ use super::step::{NewEvent, Step, clip, listed};
 use super::validation::check_definition;
 use super::{cleanup, containment, fence, replication, rollout};
 use crate::engine::apply::wording;
-use crate::engine::model::separations::index_separations;
+use crate::engine::model::references;
 use crate::engine::model::state::{Cause, Desired, Eligibility, PackageEntry};
 use crate::engine::reporting::event::EventKind;
 use crate::engine::reporting::marker::Marker;
@@ -69,13 +69,11 @@ pub(super) fn store(step: &mut Step, definition: &Package) {
     remember_unenforced(step.state, name);
     containment::redefine(step.state, definition);
     replication::redefine(step.state, definition);
-    let entry = match step.state.packages.remove(name) {
+    let entry = match references::remove(&mut step.state.packages, name) {
         Some(entry) => redefined_entry(step, entry, definition),
         None => new_entry(definition, step.index, step.cause(&why)),
     };
-    step.state.packages.insert(name.clone(), entry);
-    index_dependencies(step.state, definition);
-    index_separations(&mut step.state.packages);
+    references::insert(&mut step.state.packages, entry);
     step.record(NewEvent::new(EventKind::Defined, why).package(name));
 }
 
@@ -156,17 +154,6 @@ fn redefined_eligibility(entry: &PackageEntry, definition: &Package) -> BTreeMap
 /// Whether `node` is a member that the definition lists.
 fn is_listed(step: &Step, definition: &Package, node: NodeId) -> bool {
     step.name(node).is_some_and(|name| definition.nodes.contains(&name))
-}
-
-/// Updates every package's `needed_by` for the dependencies of `definition`.
-fn index_dependencies(state: &mut State, definition: &Package) {
-    for (name, entry) in &mut state.packages {
-        if definition.constraints.bases().any(|base| base == name) {
-            entry.needed_by.insert(definition.name.clone());
-        } else {
-            entry.needed_by.remove(&definition.name);
-        }
-    }
 }
 
 /// Deletes the package at `revision`.

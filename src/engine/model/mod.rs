@@ -4,11 +4,11 @@
 //! - [`state`], [`command`] and [`rejected`]: the state, the log entries, and the reasons for refusing one.
 //! - [`level`]: the features that all members support.
 //! - `changed`: the packages that an entry affects.
-//! - [`separations`]: the reverse index of `apart_from`.
+//! - [`references`]: the reverse indexes of dependencies and `apart_from`.
 
 pub(crate) mod changed;
 pub mod command;
 pub mod level;
+pub mod references;
 pub(crate) mod rejected;
-pub mod separations;
 pub mod state;

@@ -147,7 +147,7 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retimed: BTreeMap<SessionId, LogIndex>,
     /// Packages by name.
-    #[serde(deserialize_with = "super::separations::deserialize_packages")]
+    #[serde(deserialize_with = "super::references::deserialize_packages")]
     pub packages: BTreeMap<PackageName, PackageEntry>,
     /// The earlier definitions of packages, from level 5 on.
     #[serde(default, skip_serializing_if = "Revisions::is_empty")]

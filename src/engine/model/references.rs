@@ -1,6 +1,7 @@
-//! The reverse index of `apart_from`. Without it, every move and release would have to read all packages.
+//! Each package's index of the packages that name it: `needed_by` for dependencies, and `avoided_by` for `apart_from`. Without
+//! them, every move and release would have to read all packages.
 //!
-//! It follows from the definitions, so it is not stored, and is built again when the state is decoded.
+//! `avoided_by` is not stored, and is built again when the state is decoded.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,40 @@ use crate::package::PackageName;
 
 type Packages = BTreeMap<PackageName, PackageEntry>;
 
-/// Sets every package's `avoided_by`. It must follow each new or changed definition.
+/// Adds a package, and indexes its references.
+pub(in crate::engine) fn insert(packages: &mut Packages, mut entry: PackageEntry) {
+    let name = entry.name().clone();
+    // `apart_from` may have named the package before it existed.
+    let avoiding = packages.values().chain([&entry]).filter(|it| it.definition.constraints.apart_from.contains(&name));
+    entry.avoided_by = avoiding.map(|it| it.name().clone()).collect();
+    let constraints = &entry.definition.constraints;
+    for base in constraints.bases() {
+        if let Some(base) = packages.get_mut(base) {
+            base.needed_by.insert(name.clone());
+        }
+    }
+    for avoided in &constraints.apart_from {
+        if let Some(avoided) = packages.get_mut(avoided) {
+            avoided.avoided_by.insert(name.clone());
+        }
+    }
+    packages.insert(name, entry);
+}
+
+/// Removes a package, and its references from the indexes of the others.
+pub(in crate::engine) fn remove(packages: &mut Packages, name: &PackageName) -> Option<PackageEntry> {
+    let entry = packages.remove(name)?;
+    let constraints = &entry.definition.constraints;
+    for named in constraints.bases().chain(&constraints.apart_from) {
+        if let Some(named) = packages.get_mut(named) {
+            named.needed_by.remove(name);
+            named.avoided_by.remove(name);
+        }
+    }
+    Some(entry)
+}
+
+/// Sets every package's `avoided_by`.
 pub fn index_separations(packages: &mut Packages) {
     let mut pairs = Vec::new();
     for (name, entry) in packages.iter_mut() {
