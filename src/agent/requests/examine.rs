@@ -70,7 +70,7 @@ impl<P: Platform> Agent<P> {
     /// Checks the package on this node. Addresses, mounts and ports that this node's packages hold are not reported.
     pub(crate) async fn examine_here(&self, package: Package) -> Examination {
         let (held, requirements, mount_points) = self.consensus.read(|state| {
-            let held = Held::by(state, self.me, Occasion::Request);
+            let held = Held::against(state, &package, self.me);
             let requirements = state.requirements(&package, self.me, &held);
             (held, requirements, state.mount_points(&package))
         });
@@ -186,9 +186,13 @@ fn cluster_conflicts(state: &State, package: &Package) -> Vec<NodeProblem> {
             prevents_start: true,
         })
     });
-    let others = state.packages.values().map(|entry| &entry.definition);
-    let routes = steering::routes_to_members(state, package);
-    own.chain(routes).chain(find_conflicts(package, others, true).iter().map(Conflict::finding)).collect()
+    let mut problems: Vec<NodeProblem> = own.chain(steering::routes_to_members(state, package)).collect();
+    // The cluster has compared a stored definition with all others.
+    if state.entry_with(package).is_none() {
+        let others = state.packages.values().map(|entry| &entry.definition);
+        problems.extend(find_conflicts(package, others, true).iter().map(Conflict::finding));
+    }
+    problems
 }
 
 fn unexpected_response() -> String {

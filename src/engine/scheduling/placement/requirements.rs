@@ -19,8 +19,20 @@ impl Held {
     /// A request counts a mount or port only once its resource has started, so that it can say why that start fails. The
     /// background check must not mistake a start in progress for a conflict.
     pub(crate) fn by(state: &State, node: NodeId, occasion: Occasion) -> Self {
+        Self::among(state.packages.values(), node, occasion)
+    }
+
+    /// The part of [`Held::by`] that matters to a request about this definition. A stored one conflicts with no other package.
+    pub(crate) fn against(state: &State, definition: &Package, node: NodeId) -> Self {
+        match state.entry_with(definition) {
+            Some(entry) => Self::among([entry].into_iter(), node, Occasion::Request),
+            None => Self::by(state, node, Occasion::Request),
+        }
+    }
+
+    fn among<'s>(entries: impl Iterator<Item = &'s PackageEntry>, node: NodeId, occasion: Occasion) -> Self {
         let mut held = Self::default();
-        for entry in state.packages.values().filter(|entry| entry.is_owned_by(node)) {
+        for entry in entries.filter(|entry| entry.is_owned_by(node)) {
             for resource in &entry.definition.resources {
                 held.add(resource, || occasion != Occasion::Request || has_started(entry, &resource.name));
             }
@@ -61,6 +73,11 @@ fn has_started(entry: &PackageEntry, resource: &ResourceName) -> bool {
 }
 
 impl State {
+    /// The package's entry, if it has exactly this definition.
+    pub(crate) fn entry_with(&self, definition: &Package) -> Option<&PackageEntry> {
+        self.packages.get(&definition.name).filter(|entry| entry.definition == *definition)
+    }
+
     /// The lookups and then the probes of a definition, which need not be the stored one.
     pub(crate) fn requirements(&self, definition: &Package, node: NodeId, held: &Held) -> Vec<Requirement> {
         let mut all = needs(definition);
