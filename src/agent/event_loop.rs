@@ -10,13 +10,14 @@ use std::time::Duration;
 use openraft::AsyncRuntime;
 
 use super::context::{Context, Pass};
+use super::definition_pause::DefinitionPause;
 use super::keeper::{HEARTBEAT_INTERVAL, KeeperConnection};
 use super::leader::{Leader, LeaderEvent};
 use super::node::{NodeEvent, NodeReports};
 use super::packages::{LocalPackages, PackageEvent};
 use super::pair::{Pair, PairEvent};
 use super::platform::{Audit, Platform};
-use super::schedule::Task;
+use super::schedule::{Task, Timer};
 use super::view::{LocalView, Published};
 use crate::api::local::LiveState;
 use crate::engine::lease::Learn;
@@ -61,6 +62,7 @@ pub(super) struct EventLoop<P: Platform> {
     pub packages: LocalPackages<P>,
     pub pair: Pair<P>,
     pub leader: Leader<P>,
+    pub definition_pause: DefinitionPause,
 }
 
 impl<P: Platform> EventLoop<P> {
@@ -163,11 +165,13 @@ impl<P: Platform> EventLoop<P> {
         self.packages.keeper_attached(attachment, &self.keeper);
     }
 
-    fn next_pass(&self, was_current: bool) -> Pass {
+    fn next_pass(&mut self, was_current: bool) -> Pass {
         let now = self.cx.now();
         let raft = self.cx.consensus.status();
         let is_current = was_current || has_caught_up(&raft);
         let mut changed = self.cx.consensus.take_changed();
+        self.cx.read(|state| self.definition_pause.filter(&mut changed, state, now));
+        self.cx.schedule().set(Timer::Definitions, self.definition_pause.wake());
         if is_current != was_current {
             changed = Changed::ALL;
         } else if self.cx.platform.audit() != Audit::WithoutRelatedPackages {
@@ -217,7 +221,7 @@ impl<P: Platform> EventLoop<P> {
 
     /// Panics if a pass over all packages does something that the previous pass has missed.
     fn audit(&mut self, previous: Pass) {
-        if self.cx.schedule().has_changes() {
+        if self.cx.schedule().has_changes() || self.definition_pause.wake().is_some() {
             return;
         }
         let full = Pass { changed: Changed::ALL, ..previous };

@@ -8,7 +8,8 @@
 //! - `pair`: two-node mode.
 //! - `leader`: the leader's duties.
 //!
-//! They share `context`, `schedule` and `tasks`, and publish a `view`. The rest of the agent runs outside the loop:
+//! They share `context`, `schedule` and `tasks`, and publish a `view`. `definition_pause` combines new definitions for them. The rest
+//! of the agent runs outside the loop:
 //!
 //! - `operations`: starts, stops and checks of resources. `fencing`: fence agents. `outages`: records downtime.
 //! - `interlock`: postpones the agent's own restarts during fencing.
@@ -19,6 +20,7 @@ pub mod ask;
 pub mod platform;
 
 mod context;
+mod definition_pause;
 mod event_loop;
 mod fencing;
 mod interlock;
@@ -42,6 +44,7 @@ use openraft::{AsyncRuntime, Instant};
 
 use self::ask::{AgentRequest, AgentResponse};
 use self::context::Context;
+use self::definition_pause::DefinitionPause;
 use self::event_loop::{Event, EventLoop};
 use self::fencing::Fencer;
 use self::keeper::KeeperConnection;
@@ -148,6 +151,7 @@ impl<P: Platform> Agent<P> {
             packages: LocalPackages::new(cx.clone()),
             pair: Pair::new(cx.clone(), takeover.clone()),
             leader: Leader::new(cx.clone(), rules, programs.clone()),
+            definition_pause: DefinitionPause::default(),
             cx,
         };
         tasks.spawn::<P::Rt>("event loop", event_loop.run(events));

@@ -32,6 +32,7 @@ pub(crate) enum Timer {
     Retry(Task),
     /// A supervisor's deadline. The package counts as changed.
     Package(PackageName),
+    Definitions,
     Inspection,
     Links,
     Listen,
@@ -93,8 +94,13 @@ impl Schedule {
                 Timer::Retry(task) => self.unblock(&task),
                 Timer::Package(package) => self.mark(&package),
                 // Every pass covers these.
-                Timer::Inspection | Timer::Links | Timer::Listen | Timer::Plan | Timer::Sessions | Timer::StartSlot => {
-                }
+                Timer::Definitions
+                | Timer::Inspection
+                | Timer::Links
+                | Timer::Listen
+                | Timer::Plan
+                | Timer::Sessions
+                | Timer::StartSlot => {}
             }
         }
         std::mem::take(&mut self.changed)

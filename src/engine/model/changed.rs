@@ -28,6 +28,10 @@ impl Changed {
         self.has_definitions
     }
 
+    pub(crate) fn set_affects_configuration(&mut self, affects: bool) {
+        self.has_definitions = affects;
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         !self.is_all && self.names.is_empty()
     }
