@@ -23,10 +23,8 @@ use crate::engine::scheduling::forecast::Forecast;
 use crate::engine::scheduling::placement::readiness::ReadinessView;
 use crate::package::{Constraints, NodeName, PackageName};
 
-/// Packages that are checked at the same time. A check can run scripts on every node, but mostly waits.
-const CONCURRENT_CHECKS_MIN: usize = 4;
-/// Nodes that run many packages can take more checks.
-const PACKAGES_PER_CONCURRENT_CHECK: usize = 50;
+/// Packages that are checked at the same time. A check can run scripts on every node.
+const CONCURRENT_CHECKS: usize = 4;
 
 pub(super) struct Survey {
     pub status: Status,
@@ -97,8 +95,7 @@ impl Survey {
                 let target = Route::CheckPackage.of(&view.name);
                 (view.name.clone(), stored, client.call(target, &CheckRequest::default()).await)
             };
-            let concurrent = CONCURRENT_CHECKS_MIN.max(active(&status).count() / PACKAGES_PER_CONCURRENT_CHECK);
-            let mut results = stream::iter(active(&status)).map(check).buffered(concurrent);
+            let mut results = stream::iter(active(&status)).map(check).buffered(CONCURRENT_CHECKS);
             while let Some((name, stored, result)) = results.next().await {
                 match stored {
                     Ok(stored) => drop(constraints.insert(name.clone(), stored.definition.constraints)),
