@@ -13,10 +13,10 @@ use render::record::{Installed, Record};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
-/// Results of the section `failover` that have only pkgctl's downtime after a power loss.
+/// Results of the section `keepalived` that have only pkgctl's default downtime.
 fn record(keepalived: Option<&str>) -> Record {
     let mut figures = Figures::default();
-    figures.add("default", "power-off", Unit::Milliseconds, [1400.0, 1700.0, 1234.0]);
+    figures.add("pkgctl", "power-off", Unit::Milliseconds, [1400.0, 1700.0, 1234.0]);
     Record {
         date: "2001-02-03".to_owned(),
         machine: "a <test> machine".to_owned(),
@@ -38,14 +38,14 @@ fn the_pages_and_the_chart_match_the_stored_results() {
 #[test]
 fn a_section_is_replaced_alone_and_shows_a_skipped_peer() {
     let root = Path::new(ROOT);
-    let records = Records::from([("failover".to_owned(), record(None))]);
+    let records = Records::from([("keepalived".to_owned(), record(None))]);
     let [(_, page), (_, readme), (_, chart)] = render::files(root, &records).unwrap();
 
     assert!(page.contains("| 1.40 s (1.23 to 1.70) |"), "{page}");
     assert!(page.contains("with a test build.\n> Machine: a <test> machine."), "{page}");
     assert!(page.contains("Skipped, because not installed: keepalived."), "{page}");
     let before = fs::read_to_string(root.join(render::PAGE)).unwrap();
-    let later_sections = |page: &str| page.split_once("<!-- end failover -->").unwrap().1.to_owned();
+    let later_sections = |page: &str| page.split_once("<!-- end keepalived -->").unwrap().1.to_owned();
     assert_eq!(later_sections(&page), later_sections(&before));
 
     assert!(readme.contains("](docs/images/downtime.svg)"), "{readme}");

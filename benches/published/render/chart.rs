@@ -21,37 +21,37 @@ struct Panel {
     figure: &'static str,
     /// The subject and the label of each of pkgctl's bars, and of the peer's.
     ours: &'static [(&'static str, &'static str)],
-    peer: (&'static str, &'static str),
+    peer: &'static [(&'static str, &'static str)],
 }
 
 const PANELS: [Panel; 4] = [
     Panel {
-        section: "failover",
+        section: "keepalived",
         title: "Floating IP",
         figure: "power-off",
-        ours: &[("default", "pkgctl, default"), ("fast", "pkgctl, fast"), ("fastest", "pkgctl, fastest")],
-        peer: ("keepalived", "keepalived, 100 ms adverts"),
+        ours: &[("pkgctl", "pkgctl, default"), ("pkgctl shortest", "pkgctl, shortest stable")],
+        peer: &[("keepalived", "keepalived, default"), ("keepalived shortest", "keepalived, shortest stable")],
     },
     Panel {
         section: "pair",
         title: "Two nodes with fencing, 10 s fence delay",
         figure: "PowerLoss 10s",
         ours: &[("pkgctl", "pkgctl")],
-        peer: ("Pacemaker", "Pacemaker, default timeouts"),
+        peer: &[("Pacemaker", "Pacemaker, default timeouts")],
     },
     Panel {
         section: "postgresql",
         title: "Replicated PostgreSQL",
         figure: "primary-lost",
         ours: &[("pkgctl default", "pkgctl, default"), ("pkgctl fast", "pkgctl, fast")],
-        peer: ("Patroni", "Patroni, shortest timeouts"),
+        peer: &[("Patroni", "Patroni, shortest timeouts")],
     },
     Panel {
         section: "redis",
         title: "Replicated Redis",
         figure: "power loss",
         ours: &[("pkgctl", "pkgctl, fastest")],
-        peer: ("Sentinel", "Sentinel, down after 200 ms"),
+        peer: &[("Sentinel", "Sentinel, down after 200 ms")],
     },
 ];
 
@@ -91,7 +91,8 @@ impl Canvas {
     fn panel(&mut self, panel: &Panel, record: &Record) {
         self.y += LINE + 12;
         self.text(MARGIN, r#"font-weight="bold""#, panel.title);
-        let bars: Vec<_> = panel.ours.iter().map(|bar| (*bar, OURS)).chain([(panel.peer, THEIRS)]).collect();
+        let ours = panel.ours.iter().map(|bar| (*bar, OURS));
+        let bars: Vec<_> = ours.chain(panel.peer.iter().map(|bar| (*bar, THEIRS))).collect();
         let figures = bars.iter().filter_map(|((subject, _), _)| record.figures.get(subject, panel.figure));
         let longest = figures.map(|figure| median(&figure.runs)).fold(1.0, f64::max);
         for ((subject, label), colour) in bars {
