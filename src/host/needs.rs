@@ -34,6 +34,7 @@ use super::clock::boot_now;
 use super::containment::preflight;
 use super::{ping, secrets, units};
 use crate::package::check::TIMEOUT_DEFAULT;
+use crate::package::probe::Probe;
 use crate::package::{Cost, Occasion, Outcome, Test};
 use crate::package::{Examination, Millis, NodeProblem, Package, Prerequisite, Requirement};
 
@@ -47,6 +48,8 @@ type Problem = (String, String);
 pub(crate) async fn check(requirement: &Requirement, occasion: Occasion) -> Vec<Outcome> {
     let cost = requirement.test.cost();
     match (&requirement.test, occasion) {
+        // The kernel takes milliseconds to answer, which `doctor` would spend on each package, and it does not lose the feature.
+        (Test::Probe(Probe::Nftables), _) if recent::was_met(&requirement.test) => vec![Outcome::Met],
         (Test::Probe(probe), _) => {
             let may_reuse = occasion != Occasion::Request && cost != Cost::Cheap;
             vec![recent::or_run(&requirement.test, None, may_reuse, probes::exercise(probe)).await]

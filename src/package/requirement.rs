@@ -40,7 +40,7 @@ pub(crate) enum Cost {
 /// Why a requirement is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
-    /// A user waits for the answer. Everything is checked again, and risks are reported too.
+    /// A user waits for the answer. Whatever can have changed is checked again, and risks are reported too.
     Request,
     /// The periodic check, which looks for what would fail a start. Only a standby runs the programs that examine a prerequisite.
     Background { is_standby: bool },

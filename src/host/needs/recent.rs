@@ -26,6 +26,12 @@ fn all() -> MutexGuard<'static, Vec<Recent>> {
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Whether the test has a recent outcome, and that is a success.
+pub(super) fn was_met(test: &Test) -> bool {
+    let now = boot_now();
+    all().iter().any(|recent| recent.test == *test && recent.outcome == Outcome::Met && now < recent.until)
+}
+
 /// Runs a test, unless `may_reuse` permits a recent outcome. `resource` is given if the outcome depends on it.
 pub(super) async fn or_run(
     test: &Test,
@@ -58,4 +64,20 @@ pub(super) async fn or_run(
         until: now + lifetime,
     });
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::package::probe::Probe;
+
+    #[tokio::test]
+    async fn only_the_latest_success_counts_as_met() {
+        let test = Test::Probe(Probe::Filesystem("recent".to_owned()));
+        assert!(!was_met(&test));
+        or_run(&test, None, false, async { Outcome::Met }).await;
+        assert!(was_met(&test));
+        or_run(&test, None, false, async { Outcome::Blocks("missing".to_owned(), "install it".to_owned()) }).await;
+        assert!(!was_met(&test));
+    }
 }
