@@ -1,5 +1,6 @@
 //! `pkgctl restart`, and the wait for a restart or an update.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Parser;
@@ -74,31 +75,48 @@ pub(in crate::cli) async fn wait(
     (action, name, index): (&str, &PackageName, LogIndex),
     forced: &mut ForcedStops,
 ) -> Result<PackageView, Failed> {
-    let ended = follow_steps(&client.after_change(), out, action, name).await?;
-    let failed = match failure(ended.outcome(action, name, index)) {
-        // The rollout is suspended or superseded, so the rest of its status says nothing about this request.
-        Some(failed) if ended.step.is_some() || ended.began != Some(index) => return Err(failed),
-        Some(failed) => {
-            crate::cli::last_output::print(client, out, name, Some(index)).await;
-            Some(failed.with_found(&json!({"restored": ended.restored})))
-        }
-        None => None,
-    };
+    let Ended { dependents, rolled_back } = wait_for_steps(client, out, (action, name, index)).await?;
     let recovery = async {
         let view = forced.follow(client, out, name, index, running).await?;
-        for dependent in &ended.dependents {
+        for dependent in &dependents {
             follow(client, out, dependent, running).await?;
         }
         Ok::<_, Failed>(view)
     };
-    match failed {
-        None => recovery.await,
-        Some(failed) if !ended.restored => Err(failed),
-        Some(failed) => Err(match recovery.await {
-            Ok(_) => failed,
-            Err(further) => failed.and(&further.message),
-        }),
+    match (rolled_back, recovery.await) {
+        (None, recovered) => recovered,
+        (Some(failed), Ok(_)) => Err(failed),
+        (Some(failed), Err(further)) => Err(failed.and(&further.message)),
     }
+}
+
+/// A rollout that has succeeded or was rolled back.
+struct Ended {
+    dependents: BTreeSet<PackageName>,
+    /// The failure that caused the rollback.
+    rolled_back: Option<Failed>,
+}
+
+/// Waits until the rollout that began with `index` has ended.
+async fn wait_for_steps(
+    client: &Client,
+    out: &Out,
+    (action, name, index): (&str, &PackageName, LogIndex),
+) -> Result<Ended, Failed> {
+    let status = follow_steps(&client.after_change(), out, action, name).await?;
+    let Some(failed) = failure(status.outcome(action, name, index)) else {
+        return Ok(Ended { dependents: status.dependents, rolled_back: None });
+    };
+    // The rollout is suspended or superseded, so the rest of its status says nothing about this request.
+    if status.step.is_some() || status.began != Some(index) {
+        return Err(failed);
+    }
+    crate::cli::last_output::print(client, out, name, Some(index)).await;
+    let failed = failed.with_found(&json!({"restored": status.restored}));
+    if !status.restored {
+        return Err(failed);
+    }
+    Ok(Ended { dependents: status.dependents, rolled_back: Some(failed) })
 }
 
 /// Waits for the update that has stored `revision`. A package that was down `before` need not run afterwards.
@@ -109,16 +127,12 @@ pub(in crate::cli) async fn wait_for_update(
     revision: LogIndex,
     forced: &mut ForcedStops,
 ) -> Result<(), Failed> {
-    let name = &before.name;
+    let update = ("update", &before.name, revision);
     if before.owner.is_some() {
-        wait(client, out, ("update", name, revision), forced).await?;
+        wait(client, out, update, forced).await?;
         return Ok(());
     }
-    let ended = follow_steps(&client.after_change(), out, "update", name).await?;
-    match failure(ended.outcome("update", name, revision)) {
-        Some(failed) => Err(failed.with_found(&json!({"restored": ended.restored}))),
-        None => Ok(()),
-    }
+    wait_for_steps(client, out, update).await?.rolled_back.map_or(Ok(()), Err)
 }
 
 /// Waits for the update that has stored the package's definition, if it has not ended. Until then, it can still be rolled back.
