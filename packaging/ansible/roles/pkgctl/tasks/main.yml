@@ -14,12 +14,16 @@
 - name: Change the cluster
   any_errors_fatal: true
   block:
+    # Every host includes every turn. Otherwise Ansible would order the turns by which host answers first.
     - name: Restart the agents one at a time
-      ansible.builtin.include_tasks: restart.yml
+      ansible.builtin.include_tasks:
+        file: restart.yml
+        apply:
+          when: pkgctl_turn == inventory_hostname
       loop: "{{ ansible_play_batch }}"
       loop_control:
         loop_var: pkgctl_turn
-      when: pkgctl_turn == inventory_hostname and pkgctl_is_outdated
+      when: hostvars[pkgctl_turn].pkgctl_is_outdated
 
     - name: Form the cluster
       ansible.builtin.import_tasks: cluster.yml
