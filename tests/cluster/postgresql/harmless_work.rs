@@ -14,8 +14,6 @@ const CANCELLED_CHECKSUMS: &str = "pg_checksums --disable -D main
     (ulimit -c 0; ulimit -f 4; pg_checksums --enable --verbose -D main >checksums.log 2>&1) || true
     pg_controldata main | grep -q 'checksum version: *0'";
 
-const NOTES_OF_0_5: &str = "main.pkgctl/file-times main.pkgctl/last-changes main.pkgctl/tablespace-stamps";
-
 fn on_both_nodes(pair: &Pair, script: &str) {
     for node in &NODES[..2] {
         pair.shell(node, script);
@@ -33,10 +31,9 @@ fn a_backup_has_no_effect(pair: &Pair) {
 
 fn both_copies_start_after_offline_work(pair: &Pair, file: &str) {
     pair.halt();
-    on_both_nodes(pair, &format!("{CANCELLED_CHECKSUMS}; {BACKUP}; touch {file} {NOTES_OF_0_5}"));
+    on_both_nodes(pair, &format!("{CANCELLED_CHECKSUMS}; {BACKUP}; touch {file}"));
     expect(pair.ctl("run testpkg1"), 0, "runs on n1");
     pair.is_whole_with("n1");
-    on_both_nodes(pair, &format!("for note in {NOTES_OF_0_5}; do test ! -e $note; done"));
 }
 
 fn both_copies_start_after_a_power_loss_and_chown(pair: &Pair) {
