@@ -133,6 +133,8 @@ impl Redis {
                 config.snapshot().display()
             );
         }
+        // The server may have written other append-only files than those that its configuration file names now.
+        RunNote::default().write(config).context("cannot record that the snapshot has the data")?;
         self.takeover = None;
         keep_snapshot(config);
         Ok(Port::Free)

@@ -120,9 +120,9 @@ fn a_server_whose_file_was_edited_since_its_start_keeps_its_data() {
 #[lab]
 fn outdated_append_only_files_do_not_replace_the_data_of_a_takeover() {
     let Some(cache) = &Cache::cluster(REDIS, PAIR, &format!("{WITHOUT_SNAPSHOTS}\nappendonly yes")) else { return };
-    // Leaves empty append-only files under the name that the file has now.
+    // Leaves append-only files under the name that the file has now. They have too many keys for a count to reveal them.
     assert!(cache.run_server("n1", &[]).success());
-    cache.command("n1", "PING");
+    cache.command("n1", "MSET origin outdated a 1 b 2 c 3 d 4");
     on(&cache.bench, "n1", &format!("redis-cli --no-auth-warning -a '{PASSWORD}' shutdown nosave"));
     cache.bench.until("the server has exited", || cache.process("n1").is_none());
     start_server_with(cache, &["--appenddirname", "former"], "");
