@@ -12,7 +12,7 @@ use super::clone::{Donor, Service};
 use super::followers::Followers;
 use super::promotion::take_primary_id;
 use super::source::ReplicaStatus;
-use super::sql::{Link, Session};
+use super::sql::{Link, Session, literal};
 use super::{Mariadb, events};
 use crate::engine::replication::{Barrier, CopyId, Follower, Orders, Positions, Role, Warning};
 use crate::engine::{BootTime, LogIndex};
@@ -24,7 +24,7 @@ use crate::replica::driver::{Resigned, SOON, STEADY, log};
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// With less space, commits wait for more instead of failing.
 const FREE_BYTES_MIN: u64 = 64 << 10;
-const BINLOG_RESET: &str = "the binary log was reset";
+const BINLOG_GONE: &str = "a file of the binary log has just been removed";
 const SURVEY_EVERY: Duration = Duration::from_secs(5);
 /// An outside replica reconnects every minute by default.
 const WARN_OF_OUTSIDER_FOR: Duration = Duration::from_secs(150);
@@ -106,7 +106,7 @@ impl Mariadb {
         let status = status?;
         let member = orders.wait_for.first().map(|member| member.id);
         self.take_orders(orders.revision, member, &status).await?;
-        if self.leadership()?.binlog.end().is_none() {
+        if self.leadership()?.binlog.end().is_none() && !self.skip_purged_files().await? {
             self.restart_history().await?;
         }
         let acknowledger = self.record(orders, &status).await?;
@@ -166,6 +166,19 @@ impl Mariadb {
         Ok(())
     }
 
+    /// Continues after files that were purged just after a rotation. Returns false if the log was reset instead.
+    async fn skip_purged_files(&mut self) -> Result<bool> {
+        let Some(file) = self.leadership()?.binlog.first_after_gap() else { return Ok(false) };
+        // `RESET MASTER TO` also begins with a later file, but no GTID precedes that.
+        let earlier: Option<String> =
+            self.link()?.one(&format!("SELECT BINLOG_GTID_POS({}, 4)", literal(&file))).await?;
+        if earlier.context(BINLOG_GONE)?.is_empty() {
+            return Ok(false);
+        }
+        self.leadership()?.binlog.skip_to(&file);
+        Ok(true)
+    }
+
     /// After `RESET MASTER`, the old server ID would repeat GTIDs. The replicas find that they have diverged, and are cloned.
     async fn restart_history(&mut self) -> Result<()> {
         log("the binary log was reset, so every replica needs a new clone");
@@ -183,7 +196,7 @@ impl Mariadb {
     async fn record(&mut self, orders: &Orders, status: &SemiSync) -> Result<Option<u64>> {
         let copies = self.guidance().map_or_default(|guidance| guidance.other_copies.clone());
         let leadership = self.leadership()?;
-        let current = leadership.binlog.end().context(BINLOG_RESET)?;
+        let current = leadership.binlog.end().context(BINLOG_GONE)?;
         let mut replicas = leadership.followers.ask(&copies, &accounts::password(orders)).await;
         replicas.retain(|_, replica| replica.is_connected && replica.primary_id == leadership.server_id);
         let mut locate = |(id, replica): (&CopyId, &ReplicaStatus)| {
@@ -216,7 +229,7 @@ impl Mariadb {
     async fn set_barrier(&mut self, revision: LogIndex) -> Result<()> {
         self.link()?.execute("SET GLOBAL rpl_semi_sync_master_enabled = ON").await?;
         let leadership = self.leadership()?;
-        let barrier = Barrier { revision, position: leadership.binlog.end().context(BINLOG_RESET)? };
+        let barrier = Barrier { revision, position: leadership.binlog.end().context(BINLOG_GONE)? };
         (leadership.is_waiting, leadership.barrier) = (true, Some(barrier));
         self.shared.observe(|seen| seen.barrier = Some(barrier));
         Ok(())

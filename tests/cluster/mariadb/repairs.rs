@@ -66,15 +66,45 @@ fn a_replica_with_a_local_write_or_an_error_waits_for_an_operator() {
     assert_eq!(database.assert_nothing_lost(), "n2");
 }
 
+/// Removes n1's current file right after a rotation, as `mariadb-dump --delete-master-logs` does.
+fn purge_binary_logs(database: &Database) {
+    let status = database.sql("n1", "SHOW MASTER STATUS");
+    let current = status.split('\t').next().unwrap();
+    database.bench.until("the logs are purged", || {
+        let purge = "FLUSH BINARY LOGS; PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY; SHOW BINARY LOGS";
+        !database.sql("n1", purge).contains(current)
+    });
+}
+
+#[lab]
+fn a_purge_of_the_current_binary_log_is_not_taken_for_a_reset() {
+    let Some(database) = &Database::start(PAIR, "") else { return };
+    let server_id = || database.sql("n1", "SELECT @@global.server_id");
+    let before = server_id();
+    // Without a replica, no connection keeps a file from being purged.
+    database.operate("stop testpkg1 --node n2");
+    for _ in 0..10 {
+        purge_binary_logs(database);
+        database.until_written();
+    }
+    database.operate("run testpkg1 --node n2");
+    database.until_replicated();
+    assert_eq!(server_id(), before, "{}", database.log("n1"));
+
+    database.sql("n1", "RESET MASTER TO 1000");
+    database.bench.until("the reset is noticed", || database.log("n1").contains("the binary log was reset"));
+    database.bench.until("n2 is cloned", || former_directories(database, "n2") > 0);
+    database.until_replicated();
+    database.operate("move testpkg1");
+    assert_eq!(database.assert_nothing_lost(), "n2");
+}
+
 #[lab]
 fn a_replica_whose_binary_logs_were_purged_is_cloned() {
     let Some(database) = &Database::start(PAIR, "") else { return };
     database.operate("stop testpkg1 --node n2");
     database.until_written();
-    database.bench.until("the logs are purged", || {
-        let purge = "FLUSH BINARY LOGS; PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY; SHOW BINARY LOGS";
-        !database.sql("n1", purge).contains(".000001")
-    });
+    purge_binary_logs(database);
     database.operate("run testpkg1 --node n2");
     database.until_replicated();
     assert_eq!(database.log("n2").matches("cloned n1").count(), 2);
