@@ -22,6 +22,7 @@ pub(super) fn changed(state: &mut State, package: &PackageName, node: NodeId, ch
             (history.final_position, history.graceful_stop) = (None, None);
             history.was_halted = false;
             history.is_durable = is_durable;
+            history.was_stopped = false;
             history.promoted_with = promoted_with;
             history.conflicts.clear();
             history.successor = None;
@@ -97,6 +98,14 @@ pub(super) fn restarted(state: &mut State, package: &PackageName) {
 pub(super) fn failed(state: &mut State, package: &PackageName, node: NodeId) {
     if last_primary(state, package) == Some(node) {
         state.change_copy_history(package, |history| history.final_position = None);
+    }
+}
+
+/// Called before an owner releases the package without a failure (R22).
+pub(super) fn stopped(state: &mut State, package: &PackageName) {
+    let group = state.packages.get(package).and_then(|entry| Group::of(state, entry));
+    if group.is_some_and(|group| group.primary().is_some() && group.history().is_durable) {
+        state.change_copy_history(package, |history| history.was_stopped = true);
     }
 }
 

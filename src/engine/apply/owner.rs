@@ -115,8 +115,9 @@ pub(super) fn release(
     let moving_to = owner.moving_to.clone();
     let node = owner.node;
     let holder = step.member(node)?;
-    if matches!(outcome, ReleaseOutcome::Failed { .. }) {
-        super::copy_history::failed(step.state, package, node);
+    match outcome {
+        ReleaseOutcome::Failed { .. } => super::copy_history::failed(step.state, package, node),
+        ReleaseOutcome::Stopped => super::copy_history::stopped(step.state, package),
     }
     super::switchover::releasing(step, package, &holder, outcome);
     super::recovery::releasing(step, package, &holder, outcome);

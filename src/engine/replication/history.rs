@@ -53,6 +53,9 @@ pub struct CopyHistory {
     /// From level 8 on: the last Redis primary has written an append-only file (R23).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_durable: bool,
+    /// From level 8 on: it has stopped without a failure, so a later failed start excuses no replica (R22).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_stopped: bool,
     /// From level 8 on: the data that it had when it was promoted, if that is known (R24).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) promoted_with: Option<StreamEnd>,
@@ -79,6 +82,7 @@ static NO_HISTORY: CopyHistory = CopyHistory {
     adopted: BTreeSet::new(),
     client_port: None,
     is_durable: false,
+    was_stopped: false,
     promoted_with: None,
     successor: None,
 };

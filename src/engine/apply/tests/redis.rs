@@ -136,6 +136,12 @@ fn a_durable_primary_that_was_stopped_with_more_is_awaited_unless_it_has_failed(
     let failed =
         obstacle_after(|log, token| drop(log.release(0, token, ReleaseOutcome::Failed { reason: "hung".into() })));
     assert_eq!(failed, None);
+    let failed_to_resume = obstacle_after(|log, token| {
+        log.release(0, token, ReleaseOutcome::Stopped);
+        let token = log.assign(0);
+        log.release(0, token, ReleaseOutcome::Failed { reason: "did not start".into() });
+    });
+    assert_eq!(failed_to_resume.unwrap(), "lacks the last 100 B of writes that n1 has");
 }
 
 #[test]

@@ -199,7 +199,7 @@ impl Group<'_> {
     /// Whether the package has left this node because of a failure, which disqualifies no replica.
     fn has_failed(self, node: NodeId) -> bool {
         let eligibility = self.state.nodes.get(&node).and_then(|node| self.entry.eligibility.get(&node.name));
-        matches!(eligibility, Some(Eligibility::Failed { .. }))
+        (matches!(eligibility, Some(Eligibility::Failed { .. })) && !self.history().was_stopped)
             || no_link(self.state, self.entry, node).or_else(|| no_ping(self.state, self.entry, node)).is_some()
     }
 
