@@ -95,7 +95,9 @@ impl State {
             None => NodeRole::Idle,
         };
         let mut all = probes(definition, &self.bases_of(definition), &member.name, role);
-        if let Some(entry) = self.entry_with(definition).filter(|_| role == NodeRole::Standby) {
+        if role == NodeRole::Standby
+            && let Some(entry) = self.entry_with(definition)
+        {
             all.extend(self.listener_probes(entry, node).into_iter().flatten());
         }
         all
