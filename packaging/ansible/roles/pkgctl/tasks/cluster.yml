@@ -58,9 +58,13 @@
   changed_when: true
   when: inventory_hostname == pkgctl_sponsor and inventory_hostname in pkgctl_newcomers
 
+# Every host includes every turn, which keeps the turns in order.
 - name: Join the other nodes one at a time
-  ansible.builtin.include_tasks: join.yml
+  ansible.builtin.include_tasks:
+    file: join.yml
+    apply:
+      when: pkgctl_turn == inventory_hostname
   loop: "{{ pkgctl_newcomers }}"
   loop_control:
     loop_var: pkgctl_turn
-  when: pkgctl_turn == inventory_hostname and inventory_hostname != pkgctl_sponsor and not ansible_check_mode
+  when: pkgctl_turn != pkgctl_sponsor and not ansible_check_mode
