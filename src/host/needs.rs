@@ -29,6 +29,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use self::blockers::start_blocker;
+use self::recent::Reuse;
 pub(crate) use self::script::has_lsb_header;
 use super::clock::boot_now;
 use super::containment::preflight;
@@ -48,11 +49,14 @@ type Problem = (String, String);
 pub(crate) async fn check(requirement: &Requirement, occasion: Occasion) -> Vec<Outcome> {
     let cost = requirement.test.cost();
     match (&requirement.test, occasion) {
-        // The kernel takes milliseconds to answer, which `doctor` would spend on each package, and it does not lose the feature.
-        (Test::Probe(Probe::Nftables), _) if recent::was_met(&requirement.test) => vec![Outcome::Met],
         (Test::Probe(probe), _) => {
-            let may_reuse = occasion != Occasion::Request && cost != Cost::Cheap;
-            vec![recent::or_run(&requirement.test, None, may_reuse, probes::exercise(probe)).await]
+            let reuse = match probe {
+                _ if occasion != Occasion::Request && cost != Cost::Cheap => Reuse::Any,
+                // The kernel takes milliseconds to answer, which `doctor` would spend on each package.
+                Probe::Nftables => Reuse::Success,
+                _ => Reuse::Never,
+            };
+            vec![recent::or_run(&requirement.test, None, reuse, probes::exercise(probe)).await]
         }
         (Test::Lookup(prerequisite), Occasion::Request) => {
             timeout(CHECK_TIMEOUT, look_up(requirement, prerequisite)).await.unwrap_or_else(|_elapsed| {
@@ -73,7 +77,7 @@ pub(crate) async fn check(requirement: &Requirement, occasion: Occasion) -> Vec<
                 let problem = outcomes.find_map(|outcome| NodeProblem::of(requirement, outcome));
                 problem.map_or(Outcome::Met, |problem| Outcome::Unknown(problem.what))
             };
-            vec![recent::or_run(&requirement.test, Some(&requirement.resource), true, examination).await]
+            vec![recent::or_run(&requirement.test, Some(&requirement.resource), Reuse::Any, examination).await]
         }
     }
 }

@@ -14,6 +14,24 @@ use crate::package::{Cost, Outcome, ResourceName, Test};
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 const COSTLY_REPEAT_AFTER: Duration = Duration::from_secs(300);
 
+/// Which recent outcomes make a run unnecessary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reuse {
+    Never,
+    Success,
+    Any,
+}
+
+impl Reuse {
+    fn accepts(self, outcome: &Outcome) -> bool {
+        match self {
+            Self::Never => false,
+            Self::Success => *outcome == Outcome::Met,
+            Self::Any => true,
+        }
+    }
+}
+
 struct Recent {
     test: Test,
     resource: Option<ResourceName>,
@@ -26,29 +44,24 @@ fn all() -> MutexGuard<'static, Vec<Recent>> {
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether the test has a recent outcome, and that is a success.
-pub(super) fn was_met(test: &Test) -> bool {
-    let now = boot_now();
-    all().iter().any(|recent| recent.test == *test && recent.outcome == Outcome::Met && now < recent.until)
-}
-
-/// Runs a test, unless `may_reuse` permits a recent outcome. `resource` is given if the outcome depends on it.
+/// Runs a test, unless `reuse` accepts a recent outcome. `resource` is given if the outcome depends on it.
 pub(super) async fn or_run(
     test: &Test,
     resource: Option<&ResourceName>,
-    may_reuse: bool,
+    reuse: Reuse,
     run: impl Future<Output = Outcome>,
 ) -> Outcome {
     let is_same = |recent: &Recent| recent.test == *test && recent.resource.as_ref() == resource;
     let now = boot_now();
-    if may_reuse && let Some(recent) = all().iter().find(|recent| is_same(recent) && now < recent.until) {
+    let is_usable = |recent: &Recent| is_same(recent) && now < recent.until && reuse.accepts(&recent.outcome);
+    if let Some(recent) = all().iter().find(|recent| is_usable(recent)) {
         return recent.outcome.clone();
     }
     let mut outcome =
         timeout(CHECK_TIMEOUT, run).await.unwrap_or_else(|_| Outcome::Unknown("the probe timed out".to_owned()));
     let mut all = all();
     // An error can contain a time or a process id, and each new text would be a log entry.
-    if may_reuse
+    if reuse == Reuse::Any
         && let Some(earlier) = all.iter().find(|recent| is_same(recent))
         && discriminant(&earlier.outcome) == discriminant(&outcome)
     {
@@ -72,12 +85,17 @@ mod tests {
     use crate::package::probe::Probe;
 
     #[tokio::test]
-    async fn only_the_latest_success_counts_as_met() {
+    async fn the_policy_decides_which_outcome_is_reused() {
         let test = Test::Probe(Probe::Filesystem("recent".to_owned()));
-        assert!(!was_met(&test));
-        or_run(&test, None, false, async { Outcome::Met }).await;
-        assert!(was_met(&test));
-        or_run(&test, None, false, async { Outcome::Blocks("missing".to_owned(), "install it".to_owned()) }).await;
-        assert!(!was_met(&test));
+        let blocks = Outcome::Blocks("missing".to_owned(), "install it".to_owned());
+        for (reuse, result, expected) in [
+            (Reuse::Any, &blocks, &blocks),
+            (Reuse::Any, &Outcome::Met, &blocks),
+            (Reuse::Success, &Outcome::Met, &Outcome::Met),
+            (Reuse::Success, &blocks, &Outcome::Met),
+            (Reuse::Never, &blocks, &blocks),
+        ] {
+            assert_eq!(or_run(&test, None, reuse, async { result.clone() }).await, *expected);
+        }
     }
 }
