@@ -46,16 +46,17 @@ impl Binlog {
         }
     }
 
-    /// The name of the server's first file, if all known files precede it.
-    pub(super) fn first_after_gap(&self) -> Option<String> {
+    /// The name and number of the server's first file, if all known files precede it.
+    pub(super) fn first_after_gap(&self) -> Option<(String, u32)> {
         let index = fs::read_to_string(&self.index).ok()?;
         let name = Path::new(index.lines().next()?).file_name()?.to_str()?;
-        (number_of(name)? > *self.starts.last_key_value()?.0).then(|| name.to_owned())
+        let number = number_of(name)?;
+        (number > *self.starts.last_key_value()?.0).then(|| (name.to_owned(), number))
     }
 
     /// Continues with a later file. The purged bytes that were never seen get no positions.
-    pub(super) fn skip_to(&mut self, file: &str) {
-        let Some(((&last, &start), next)) = self.starts.last_key_value().zip(number_of(file)) else { return };
+    pub(super) fn skip_to(&mut self, next: u32) {
+        let Some((&last, &start)) = self.starts.last_key_value() else { return };
         let end = self.latest_end.max(start);
         self.starts.extend((last + 1..=next).map(|number| (number, end)));
     }
@@ -104,7 +105,7 @@ mod tests {
 
         fs::write(path("bin.000004"), [0; 70]).unwrap();
         fs::write(path("bin.index"), "./bin.000004\n").unwrap();
-        log.skip_to(&log.first_after_gap().unwrap());
+        log.skip_to(log.first_after_gap().unwrap().1);
         assert_eq!(log.end(), Some(ORIGIN + 370));
         let read = [("bin.000002", 299), ("bin.000002", 900), ("bin.000003", 900), ("bin.000004", 4)];
         let positions = read.map(|(file, offset)| log.position(&(file.to_owned(), offset)).unwrap() - ORIGIN);

@@ -168,14 +168,14 @@ impl Mariadb {
 
     /// Continues after files that were purged just after a rotation. Returns false if the log was reset instead.
     async fn skip_purged_files(&mut self) -> Result<bool> {
-        let Some(file) = self.leadership()?.binlog.first_after_gap() else { return Ok(false) };
+        let Some((file, number)) = self.leadership()?.binlog.first_after_gap() else { return Ok(false) };
         // `RESET MASTER TO` also begins with a later file, but no GTID precedes that.
         let earlier: Option<String> =
             self.link()?.one(&format!("SELECT BINLOG_GTID_POS({}, 4)", literal(&file))).await?;
         if earlier.context(BINLOG_GONE)?.is_empty() {
             return Ok(false);
         }
-        self.leadership()?.binlog.skip_to(&file);
+        self.leadership()?.binlog.skip_to(number);
         Ok(true)
     }
 
