@@ -94,6 +94,7 @@ impl<P: Platform> LocalPackages<P> {
     pub(super) fn step_supervisors(&mut self, parts: &[Part; 2], now: VoterTime, keeper: &KeeperConnection<P>) {
         let [owner, every_node] = parts;
         self.share_local_health(parts);
+        self.share_copy_stop(parts);
         self.step(owner, now, keeper);
         self.step(every_node, now, keeper);
         if self.share_local_health(parts) {
@@ -118,6 +119,14 @@ impl<P: Platform> LocalPackages<P> {
             runner.is_service_down
         });
         self.runners.get_mut(owner).is_some_and(|runner| runner.supervisor.set_local_service_down(is_down))
+    }
+
+    /// Tells the owner's supervisor whether its copy is being stopped on purpose. The end of that stop causes another step.
+    fn share_copy_stop(&mut self, [owner, every_node]: &[Part; 2]) {
+        let is_stopping = self.runners.get(every_node).is_some_and(|it| it.supervisor.is_stopping_healthy_copy());
+        if let Some(runner) = self.runners.get_mut(owner) {
+            runner.supervisor.set_local_copy_stopping(is_stopping);
+        }
     }
 
     fn step(&mut self, part: &Part, now: VoterTime, keeper: &KeeperConnection<P>) {

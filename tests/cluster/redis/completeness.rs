@@ -47,8 +47,8 @@ fn a_stop_fails_if_the_link_has_just_broken() {
     // It is refused if the broken link is already known.
     let (code, output) = cache.ctl("stop testpkg1");
     assert!([1, 4].contains(&code), "exit code {code}: {output}");
-    // A start fails while the copy is still stopping, and that must not promote the replica.
-    cache.bench.until("the package runs", || cache.ctl("run testpkg1").0 == 0);
+    // The copy is still stopping.
+    cache.operate("run testpkg1");
     cache.restore_replication("n2");
     assert_eq!(cache.until_replicated(), "n1");
 }

@@ -10,7 +10,7 @@
 //! checked periodically (`health`). A failed or missing result is a warning before it has any effect (`warnings`).
 //!
 //! Every-node resources have a separate supervisor on each node. It has no ownership to release, and retries
-//! indefinitely.
+//! indefinitely. The owner's supervisor learns from it when not to advertise (`steering`) or promote (`local_copy`).
 //!
 //! Only one start, stop or release is in progress at a time; checks and *openings* run concurrently. Opening an address
 //! means probing the network for conflicts before it may carry traffic, and later resources start meanwhile. Results,
@@ -23,6 +23,7 @@ mod duty;
 mod exit;
 mod external;
 mod health;
+mod local_copy;
 mod manual;
 mod progress;
 mod reporting;
@@ -173,6 +174,8 @@ pub(crate) struct Supervisor {
     can_return: bool,
     /// The every-node resources on this node are down.
     is_local_service_down: bool,
+    /// The copy on this node is being stopped on purpose.
+    is_local_copy_stopping: bool,
     /// No other node can take over, so a failed package starts again here instead of being released.
     is_alone: bool,
     /// The supervised ownership and its resources, if there is one.
@@ -227,6 +230,8 @@ struct Work {
     has_started_release: bool,
     /// See [`Supervisor::set_alone`].
     is_alone: bool,
+    /// See [`Supervisor::set_local_copy_stopping`].
+    is_local_copy_stopping: bool,
     /// The package is in maintenance: resources are monitored, but neither started nor stopped after a failure.
     is_in_maintenance: bool,
     /// Health ports and routes stay closed, because the every-node resources are down.
@@ -339,6 +344,7 @@ impl Supervisor {
             let work = self.work.as_mut()?;
             work.withholds_advertisements = self.is_local_service_down && !work.is_in_maintenance;
             work.is_alone = self.is_alone;
+            work.is_local_copy_stopping = self.is_local_copy_stopping;
             work.enter(self.stage, &mut self.reports);
             if !may_start && work.starts_next(&self.duty, now) {
                 self.held_back = true;
@@ -478,6 +484,7 @@ impl Work {
             released: false,
             has_started_release: false,
             is_alone: false,
+            is_local_copy_stopping: false,
             is_in_maintenance: false,
             withholds_advertisements: false,
             update: Update::default(),

@@ -524,7 +524,8 @@ impl Work {
         if let Some(index) = self.slots.iter().take(limit.unwrap_or(usize::MAX)).position(is_due) {
             // A resource may rely on all earlier ones.
             let waits_for_service = self.slots[index].resource.is_advertisement() && !self.is_serving();
-            if waits_for_service || self.slots[..index].iter().any(|slot| slot.health.awaits_first_check()) {
+            let waits_for_check = self.slots[..index].iter().any(|slot| slot.health.awaits_first_check());
+            if waits_for_service || waits_for_check || self.awaits_copy(&self.slots[index]) {
                 return None;
             }
             if !self.report_loss(index, now, reports) {

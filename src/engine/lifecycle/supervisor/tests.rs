@@ -172,6 +172,7 @@ mod alone;
 mod everywhere;
 mod external;
 mod health;
+mod local_copy;
 mod maintenance;
 mod random_inputs;
 mod updates;
