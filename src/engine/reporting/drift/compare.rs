@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ptr;
 
 use super::{FileDifference, FileEntry, FileGap, FileReport, FileState, FileTree, FileVersion, GapCause};
 use crate::package::{NodeName, PackageName};
@@ -24,13 +25,13 @@ pub(crate) fn compare(nodes: &BTreeMap<NodeName, Vec<FileTree>>) -> FileReport {
         }
     }
     let mut report = FileReport::default();
-    let mut previous = None;
+    let mut compared = BTreeSet::new();
     for ((root, is_listed, _), copies) in &roots {
-        // Many packages can share a directory.
-        if previous == Some(copies) {
+        // Many packages can share a root. Comparing the trees by value would read all of their names again for each package.
+        let addresses: Vec<*const FileTree> = copies.values().copied().map(ptr::from_ref).collect();
+        if !compared.insert(addresses) {
             continue;
         }
-        previous = Some(copies);
         report.gaps.extend(gaps(copies));
         if copies.len() < 2 {
             continue;
